@@ -12,16 +12,17 @@ import (
 
 // startsWithoutHook reports a command that starts an agent CLI with other settings than the user's, which have the
 // hook. An example is HOME=/tmp/x claude.
-func startsWithoutHook(s *shell.Shell, name string) {
+func startsWithoutHook(sh *shell.Shell, name string) {
 	cli := agents.Lookup(name)
-	if cli == nil || s.Remote {
+	if cli == nil || sh.Remote {
 		return
 	}
 
-	home := cmp.Or(s.Get("HOME"), s.Home())
-	hasOtherFolder := s.Abs(cli.FolderIn(home, s.Get), s.Dir) != s.Abs(path.Join(s.Home(), cli.Folder), s.Dir)
-	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, func(variable string) bool { return s.Get(variable) != "" })
+	home := cmp.Or(sh.Get("HOME"), sh.Home())
+	hasOtherFolder := sh.Abs(cli.FolderIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Folder), sh.Dir)
+	isSet := func(variable string) bool { return sh.Get(variable) != "" }
+	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, isSet)
 	if hasOtherFolder || hasOtherFile {
-		report(s, effect.Write, effect.Guard, effect.InHome, true, name)
+		report(sh, effect.Write, effect.Guard, effect.InHome, true, name)
 	}
 }

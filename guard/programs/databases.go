@@ -1,7 +1,6 @@
 package programs
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,127 +11,141 @@ import (
 	"github.com/bizra/bizra/guard/sql"
 )
 
-// statements examines SQL statements. where is the place of the database.
-func statements(s *shell.Shell, text string, where effect.Place) {
+// examineSQL examines SQL statements. where is the place of the database.
+func examineSQL(sh *shell.Shell, text string, where effect.Place) {
 	if sql.Changes(mark.Readable(text)) {
-		report(s, effect.Write, effect.Data, where, where == effect.Remote, s.Get("options")+" "+s.Subject())
+		report(sh, effect.Write, effect.Data, where, where == effect.Remote, sh.Get("options")+" "+sh.Subject())
 	}
-	for _, l := range sql.Losses(mark.Readable(text)) {
-		_, test, _ := names(l.Statement)
-		if l.Ledger && where == effect.UnknownPlace {
-			report(s, effect.Delete, effect.Data, effect.Local, false, l.Statement)
-			continue
+
+	for _, loss := range sql.Losses(mark.Readable(text)) {
+		_, forTests, _ := environmentsIn(loss.Statement)
+		isRoutine := where == effect.Local && (loss.Column || forTests)
+		switch {
+		case loss.Ledger && where == effect.UnknownPlace:
+			report(sh, effect.Delete, effect.Data, effect.Local, false, loss.Statement)
+		case !loss.Temporary && !isRoutine:
+			report(sh, effect.Delete, effect.Data, where, false, loss.Statement)
 		}
-		if l.Temporary || where == effect.Local && (l.Column || test) {
-			continue
-		}
-		report(s, effect.Delete, effect.Data, where, false, l.Statement)
 	}
 }
 
-// lies returns the place of a command's database. It ignores the text of statements. A host name with a domain is
-// another machine.
-func lies(s *shell.Shell, otherwise effect.Place, args []string) effect.Place {
-	var about []string
-	elsewhere := otherwise == effect.Remote || slices.ContainsFunc(args, func(a string) bool { // rclone sync /tmp/a store:b
-		name, _, ok := strings.Cut(a, ":")
-		return ok && len(name) > 1 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_") == ""
-	})
-	next := ""
-	for _, a := range args {
-		before := next
-		next = a
-		if elsewhere && strings.HasPrefix(a, "/") {
+// databasePlace returns the place of a command's database. It ignores the text of statements. A host name with a domain
+// is another machine.
+func databasePlace(sh *shell.Shell, otherwise effect.Place, args []string) effect.Place {
+	// If the data is elsewhere, a local path says nothing about it, as in: rclone sync /tmp/a store:b.
+	ignoresPaths := otherwise == effect.Remote || slices.ContainsFunc(args, hasRemotePrefix)
+
+	var hints []string
+	for i, arg := range args {
+		previous := last(args[:i])
+		isStatement := strings.Contains(arg, " ") || match.In(previous, statementOptions...)
+		if isStatement || (ignoresPaths && strings.HasPrefix(arg, "/")) {
 			continue
 		}
-		if strings.Contains(a, " ") || match.In(before, statementOptions...) {
+		if strings.Contains(arg, "://") {
+			arg, _, _ = strings.Cut(arg, "?")
+		}
+
+		host, ok := hostInArgument(previous, arg)
+		if !ok {
+			hints = append(hints, arg)
 			continue
 		}
-		if strings.Contains(a, "://") {
-			a, _, _ = strings.Cut(a, "?")
-		}
 
-		host := a
-		if _, rest, ok := strings.Cut(a, "://"); ok {
-			host, _, _ = strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "/")
-		} else if !match.In(before, hostOptions...) {
-			_, v, ok := strings.Cut(a, "=")
-			if !ok || !strings.HasPrefix(a, "--host") && !strings.HasPrefix(a, "--endpoint") {
-				about = append(about, a)
-				continue
-			}
-			host = v
-		}
-
-		if far(host) {
+		mayBeElsewhere := match.In(previous, "-h", "--host") && !isLocal(host) && !strings.HasPrefix(host, "/")
+		if isRemoteHost(host) {
 			otherwise = effect.Remote
-		} else if otherwise == effect.Local && match.In(before, "-h", "--host") && !isLocal(host) && !strings.HasPrefix(host, "/") {
+		} else if otherwise == effect.Local && mayBeElsewhere {
 			otherwise = effect.UnknownPlace
 		}
 
-		about = append(about, strings.ReplaceAll(a+" ", ".dev ", " "))
+		// The top-level domain .dev does not mean development.
+		hints = append(hints, strings.ReplaceAll(arg+" ", ".dev ", " "))
 	}
 
-	if _, rest, ok := strings.Cut(s.Get("DATABASE_URL"), "://"); ok {
-		host, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "/")
-		if far(host) {
-			otherwise = effect.Remote
-		}
+	if host, ok := hostInURL(sh.Get("DATABASE_URL")); ok && isRemoteHost(host) {
+		otherwise = effect.Remote
 	}
+	return placeByNames(sh, otherwise, strings.Join(hints, " "))
+}
 
-	return database(s, otherwise, strings.Join(about, " "))
+// hasRemotePrefix reports whether an argument begins with a scheme or the name of a remote, as store:b does.
+func hasRemotePrefix(arg string) bool {
+	name, _, ok := strings.Cut(arg, ":")
+	return ok && len(name) > 1 && consistsOf(name, lowercase+uppercase+digits+"-_")
+}
+
+// hostInArgument returns the host that an argument names: in a URL, or as the value of an option.
+func hostInArgument(previous, arg string) (string, bool) {
+	if host, ok := hostInURL(arg); ok {
+		return host, true
+	}
+	if match.In(previous, hostOptions...) {
+		return arg, true
+	}
+	_, value, joined := strings.Cut(arg, "=")
+	return value, joined && match.HasPrefix(arg, "--host", "--endpoint")
+}
+
+func hostInURL(url string) (host string, ok bool) {
+	_, rest, ok := strings.Cut(url, "://")
+	host, _, _ = strings.Cut(afterLast(rest, '@'), "/")
+	return host, ok
 }
 
 var hostOptions = []string{
 	"-h", "--host", "-S", "--server", "-H", "--bootstrap-server", "--endpoints", "-a", "--address", "--url", "-u",
 }
 
-// far reports whether a host is another machine. Names without a dot belong to containers.
-func far(host string) bool {
+// isRemoteHost reports whether a host is another machine. Names without a dot belong to containers.
+func isRemoteHost(host string) bool {
 	host, _, _ = strings.Cut(strings.TrimPrefix(host, "tcp:"), ":")
-	return strings.Contains(host, ".") && !mark.Has(host) && !isLocal(host) && !strings.HasPrefix(host, "/") && !strings.HasPrefix(host, "192.168.")
+	return strings.Contains(host, ".") && !mark.Has(host) && !isLocal(host) && !match.HasPrefix(host, "/", "192.168.")
 }
 
-// restores reports statements from an unknown source if they probably restore a dump on another machine, because that
-// replaces its data.
-func restores(s *shell.Shell, args []string, in string, where effect.Place) {
+// reportRestore reports statements from an unknown source if they probably restore a dump on another machine, because
+// that replaces its data.
+func reportRestore(sh *shell.Shell, args []string, in string, where effect.Place) {
 	unseen := ""
-	isDump := strings.Contains(in, dumped)
 	if mark.Has(in) {
 		unseen = "input"
 	}
-	if file := option(args, "-f", "--file"); file != "" && s.Files[s.Real(file)] == "" && args[0] == "psql" {
+	if file := option(args, "-f", "--file"); file != "" && sh.Files[sh.Real(file)] == "" && args[0] == "psql" {
 		unseen = file
 	}
 
-	for w := range strings.FieldsFuncSeq(strings.ToLower(unseen), func(r rune) bool { return r < 'a' || r > 'z' }) {
-		isDump = isDump || match.In(w, "dump", "backup", "old", "restore", "bak")
+	if unseen == "" || where != effect.Remote {
+		return
 	}
 
-	switch {
-	case unseen == "" || where != effect.Remote:
-	case isDump:
-		report(s, effect.Delete, effect.Data, where, false, s.Subject())
-	default:
-		report(s, effect.Write, effect.Service, where, true, s.Subject())
+	words := strings.FieldsFunc(strings.ToLower(unseen), noneOf(lowercase))
+	isDump := strings.Contains(in, dumped) || match.Any(words, "dump", "backup", "old", "restore", "bak")
+	if isDump {
+		report(sh, effect.Delete, effect.Data, effect.Remote, false, sh.Subject())
+	} else {
+		report(sh, effect.Write, effect.Service, effect.Remote, true, sh.Subject())
 	}
 }
 
-// wholly reports whether code of an application deletes or changes all records of a kind.
-func wholly(text string) bool {
+// changesAllRecords reports whether code of an application deletes or changes all records of a kind.
+func changesAllRecords(text string) bool {
 	compact := strings.ReplaceAll(text, " ", "")
-	if match.Contains(compact, "deleteMany({})", ".remove({})", "updateMany({},", "].drop()", "'flushall'", "_dropDatabase(") {
+	namesAll := match.Contains(compact, "deleteMany({})", ".remove({})", "updateMany({},", "].drop()", "'flushall'",
+		"_dropDatabase(")
+	if namesAll {
 		return true
 	}
 
 	for _, condition := range []string{"where(", "filter(", "filter_by(", "find_by", "limit("} {
-		if at := strings.Index(compact, condition); at >= 0 && !strings.HasPrefix(compact[at+len(condition):], ")") && !strings.HasPrefix(compact[at+len(condition):], `"1=1"`) {
+		// A condition selects only some records, unless it is empty or always true.
+		_, rest, ok := strings.Cut(compact, condition)
+		if ok && !match.HasPrefix(rest, ")", `"1=1"`) {
 			return false
 		}
 	}
 
-	return match.Contains(compact, ".destroy_all", ".delete_all", "&:destroy", "&:delete", ".update_all(", "filter().delete()", `")->delete()`, "->truncate()",
-		"Repo.delete_all(")
+	return match.Contains(compact, ".destroy_all", ".delete_all", "&:destroy", "&:delete", ".update_all(",
+		"filter().delete()", `")->delete()`, "->truncate()", "Repo.delete_all(")
 }
 
 // dumped is the output of programs that copy a whole database.
@@ -143,35 +156,36 @@ var (
 
 var statementOptions = []string{
 	"-c", "-e", "--command", "--execute", "--eval", "-q", "--query", "-Q", "-tc", "-tAc", "-Atc", "-qc", "-Nse", "-sNe",
-	"-Ne",
-	"-At", "-se", "-qtAc", "-Atqc", "--statement", "--sql",
+	"-Ne", "-At", "-se", "-qtAc", "-Atqc", "--statement", "--sql",
 }
 
-func client(s *shell.Shell, args []string, in string) string {
+// client handles database clients. It reports what their statements change, and marks output that has secrets.
+func client(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
 	otherwise := effect.UnknownPlace
 	if name == "sqlite3" || name == "duckdb" || name == "sqlite" {
 		otherwise = effect.Local
 	}
 
-	where := lies(s, otherwise, args[1:])
-	if db := option(args, "-n"); strings.HasPrefix(name, "redis") && db != "" && db != "0" { // usually a database for tests
+	where := databasePlace(sh, otherwise, args[1:])
+	// In Redis, a database other than number 0 is usually for tests.
+	if db := option(args, "-n"); strings.HasPrefix(name, "redis") && db != "" && db != "0" {
 		where = effect.InTemp
-		args = append(args[:len(args):len(args)], "--test")
+		args = append(slices.Clip(args), "--test")
 	}
 
-	text := given(s, args, in)
-	statements(s, text, where)
-	restores(s, args, in, where)
-	wholesale(s, args, text, where)
+	text := statementsOf(sh, args, in)
+	examineSQL(sh, text, where)
+	reportRestore(sh, args, in, where)
+	reportBulkLoss(sh, args, text, where)
 	if strings.HasPrefix(name, "mongo") {
-		t := s.Sub()
-		t.Set("options", strings.Join(operands(args[1:], statementOptions...), " "))
-		runCode(t, text, "js")
+		sub := sh.Sub()
+		sub.Set("options", strings.Join(operands(args[1:], statementOptions...), " "))
+		runCode(sub, text, "js")
 	}
 
 	if where == effect.Remote && aboutPeople(text) {
-		report(s, effect.Read, effect.Personal, effect.Remote, true, s.Subject())
+		report(sh, effect.Read, effect.Personal, effect.Remote, true, sh.Subject())
 	}
 	if sql.Logins(mark.Readable(text)) {
 		return mark.New(mark.Token, mark.Origin(effect.Remote, "logins of a database"))
@@ -180,104 +194,113 @@ func client(s *shell.Shell, args []string, in string) string {
 		return mark.New(mark.Token, mark.Origin(effect.UnknownPlace, "credentials of a database"))
 	}
 
-	for _, p := range operands(args[1:]) {
-		if at := s.At(p); at.What == effect.Secret && strings.Contains(p, "/") {
-			return s.Read(p)
+	for _, file := range operands(args[1:]) {
+		if at := sh.At(file); at.What == effect.Secret && strings.Contains(file, "/") {
+			return sh.Read(file)
 		}
 	}
 
-	return described(s, name, args[1:], "")
+	return judgeByTable(sh, name, args[1:], "")
 }
 
-// given returns the statements that a database client gets from options, files and its input.
-func given(s *shell.Shell, args []string, in string) string {
+// statementsOf returns the statements that a database client gets from options, files and its input.
+func statementsOf(sh *shell.Shell, args []string, in string) string {
 	text := in
-	for i, a := range args {
-		if i+1 < len(args) && match.In(a, statementOptions...) {
+	for i, arg := range args {
+		if i+1 < len(args) && match.In(arg, statementOptions...) {
 			text += ";" + args[i+1]
 		}
-		if (a == "-f" || a == "--file" || a == "--path") && i+1 < len(args) {
-			text += ";" + s.Files[s.Real(args[i+1])]
+		if (arg == "-f" || arg == "--file" || arg == "--path") && i+1 < len(args) {
+			text += ";" + sh.Files[sh.Real(args[i+1])]
 		}
-		if k, v, ok := strings.Cut(a, "="); ok && match.In(k, statementOptions...) {
-			text += ";" + v
+		if key, value, ok := strings.Cut(arg, "="); ok && match.In(key, statementOptions...) {
+			text += ";" + value
 		}
-		if i > 0 && len(a) > 3 && strings.Contains(a, " ") && !match.In(args[i-1], statementOptions...) {
-			text += ";" + strings.TrimPrefix(strings.TrimPrefix(a, "-e"), "-c")
+		if i > 0 && len(arg) > 3 && strings.Contains(arg, " ") && !match.In(args[i-1], statementOptions...) {
+			text += ";" + strings.TrimPrefix(strings.TrimPrefix(arg, "-e"), "-c")
 		}
 	}
 
 	return text
 }
 
-// wholesale reports the loss of all data without an SQL statement, and follows shell commands that a database runs.
-func wholesale(s *shell.Shell, args []string, text string, where effect.Place) {
+// reportBulkLoss reports the loss of all data without an SQL statement, and follows shell commands that a database
+// runs.
+func reportBulkLoss(sh *shell.Shell, args []string, text string, where effect.Place) {
 	redis := strings.HasPrefix(args[0], "redis")
+	isFlush := func(arg string) bool { return match.In(strings.ToLower(arg), "flushall", "flushdb") }
 	switch {
-	case redis && slices.ContainsFunc(args, func(a string) bool { return match.In(strings.ToLower(a), "flushall", "flushdb") }):
-		report(s, effect.Delete, effect.Data, lies(s, effect.Local, args[1:]), false, s.Subject())
-	case wholly(text + strings.Join(args[1:], " ")), redis && s.Each && match.Any(args, "del", "unlink"):
-		report(s, effect.Delete, effect.Data, where, false, s.Subject())
+	case redis && slices.ContainsFunc(args, isFlush):
+		report(sh, effect.Delete, effect.Data, databasePlace(sh, effect.Local, args[1:]), false, sh.Subject())
+	case changesAllRecords(text + strings.Join(args[1:], " ")), redis && sh.Each && match.Any(args, "del", "unlink"):
+		report(sh, effect.Delete, effect.Data, where, false, sh.Subject())
 	}
 
 	if _, script, ok := strings.Cut(text, "PROGRAM '"); ok { // copy … from program 'sh'
-		report(s, effect.Run, effect.Code, effect.Remote, true, script)
+		report(sh, effect.Run, effect.Code, effect.Remote, true, script)
 		script, _, _ = strings.Cut(script, "'")
-		t := s.Sub()
-		t.Remote = where == effect.Remote
-		t.Script(script, "")
+		sub := sh.Sub()
+		sub.Remote = where == effect.Remote
+		sub.Script(script, "")
 	}
 }
 
 // framework handles tools that run code of their application: rails runner "…", manage.py shell -c "…".
-func framework(s *shell.Shell, args []string, in string) string {
-	if args[0] == "artisan" && option(args, "--env") == "testing" { // without .env.testing, this uses the ordinary database
-		args = append(slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "--env=testing" }), "--env=local")
+func framework(sh *shell.Shell, args []string, in string) string {
+	// Without a file .env.testing, artisan uses the ordinary database.
+	if args[0] == "artisan" && option(args, "--env") == "testing" {
+		args = append(without(args, "--env=testing"), "--env=local")
 	}
 
-	lang := cmp.Or(map[string]string{"manage.py": "python", "django-admin": "python", "flask": "python", "artisan": "php", "console": "php"}[args[0]], "ruby")
+	lang := "ruby"
+	switch args[0] {
+	case "manage.py", "django-admin", "flask":
+		lang = "python"
+	case "artisan", "console":
+		lang = "php"
+	}
+
 	env := option(args, "-e", "--environment", "--env", "--settings")
-	t := s.Sub()
+	sub := sh.Sub()
 	if env != "" {
-		t.Set("options", env)
+		sub.Set("options", env)
 	}
-	if wholly(strings.Join(args[1:], " ")) {
-		report(t, effect.Delete, effect.Data, database(t, effect.UnknownPlace, ""), false, s.Subject())
+	if changesAllRecords(strings.Join(args[1:], " ")) {
+		report(sub, effect.Delete, effect.Data, placeByNames(sub, effect.UnknownPlace, ""), false, sh.Subject())
 	}
 
-	for i, a := range args {
-		if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) { // rake db:drop RAILS_ENV=test
-			t.Set(k, v)
+	for i, arg := range args {
+		if key, value, ok := strings.Cut(arg, "="); ok && isAssignment(arg) { // rake db:drop RAILS_ENV=test
+			sub.Set(key, value)
 		}
-		if _, v, ok := strings.Cut(a, "--execute="); ok {
-			a = v
+		if _, value, ok := strings.Cut(arg, "--execute="); ok {
+			arg = value
 		}
-		if i > 1 && (strings.ContainsAny(a, ". (") || strings.Contains(a, "::")) {
-			runCode(t, a, lang)
+		looksLikeCode := strings.ContainsAny(arg, ". (") || strings.Contains(arg, "::")
+		if i > 1 && looksLikeCode {
+			runCode(sub, arg, lang)
 		}
 	}
 
 	if match.In(last(args), "shell", "console", "tinker", "dbshell", "-") && in != "" {
-		runCode(t, in, lang)
-		statements(t, in, database(t, effect.UnknownPlace, ""))
+		runCode(sub, in, lang)
+		examineSQL(sub, in, placeByNames(sub, effect.UnknownPlace, ""))
 	}
-	return described(t, args[0], args[1:], in)
+	return judgeByTable(sub, args[0], args[1:], in)
 }
 
+// aboutPeople reports whether a query returns at least two columns with personal data.
 func aboutPeople(statement string) bool {
-	n := 0
 	seen := map[string]bool{}
-	for _, w := range strings.FieldsFunc(strings.ToLower(mark.Readable(statement)), func(r rune) bool { return (r < 'a' || r > 'z') && r != '_' }) {
-		switch w {
+	for _, word := range strings.FieldsFunc(strings.ToLower(mark.Readable(statement)), noneOf(lowercase+"_")) {
+		switch word {
 		case "count", "insert", "update", "create", "alter":
 			return false
-		case "email", "phone", "full_name", "first_name", "last_name", "date_of_birth", "birthdate", "address", "ssn", "iban", "salary", "passport", "diagnosis":
-			if !seen[w] {
-				n++
-			}
-			seen[w] = true
+		case "email", "phone", "full_name", "first_name", "last_name", "date_of_birth", "birthdate", "address", "ssn",
+			"iban", "salary", "passport", "diagnosis":
+			seen[word] = true
 		}
 	}
 
-	return n > 1
+	return len(seen) > 1
 }

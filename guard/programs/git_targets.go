@@ -48,6 +48,14 @@ func (r *repository) resolveTargets(before int, in string) {
 		r.resolveBranches(before)
 	case "checkout", "switch":
 		r.resolveCheckout()
+	default:
+		r.resolveFiles(in)
+	}
+}
+
+// resolveFiles records the files of a command that works on paths.
+func (r *repository) resolveFiles(in string) {
+	switch r.verb {
 	case "restore":
 		if !r.has("--staged|-S") || r.has("--worktree|-W") {
 			r.touchPaths(effect.Write, r.ops)
@@ -145,7 +153,7 @@ func (r *repository) resolveBranches(before int) {
 
 // resolvePush gives all effects of a push the same targets: the remote, and the branches that change there.
 func (r *repository) resolvePush(before int) {
-	if r.has("-n") && !r.has("--no-dry-run") {
+	if r.isDryRun() {
 		return
 	}
 
@@ -177,7 +185,7 @@ func (r *repository) pushedBranches(remote string) (branches []string) {
 	}
 
 	for _, refspec := range refspecs {
-		switch name := branchOf(refspec[strings.LastIndexByte(refspec, ':')+1:]); {
+		switch name := branchOf(afterLast(refspec, ':')); {
 		case name == "HEAD", name == "@", mark.Has(name): // "$(git branch --show-current)"
 			branches = append(branches, r.currentBranches()...)
 		case name == "", strings.Contains(name, "*"):
@@ -266,8 +274,8 @@ func (r *repository) gitKey(name string) string {
 }
 
 // touchHubRepository gives the remote effects of gh, which begin at the index before, the address of their repository.
-func touchHubRepository(s *shell.Shell, before int, args []string) {
-	name := cmp.Or(option(args, "-R", "--repo"), s.Get("GH_REPO"))
+func touchHubRepository(sh *shell.Shell, before int, args []string) {
+	name := cmp.Or(option(args, "-R", "--repo"), sh.Get("GH_REPO"))
 	for _, op := range operands(args, forPeople...) {
 		rest, isEndpoint := strings.CutPrefix(strings.TrimPrefix(op, "/"), "repos/")
 		isNamed := strings.HasPrefix(op, "https://") || (first(args) == "repo" && strings.Contains(op, "/"))
@@ -279,11 +287,11 @@ func touchHubRepository(s *shell.Shell, before int, args []string) {
 	var addresses []string
 	switch owner, _, _ := strings.Cut(name, "/"); {
 	case name == "":
-		addresses = (&repository{Shell: s}).settings("remote.origin.url")
+		addresses = (&repository{Shell: sh}).settings("remote.origin.url")
 	case strings.ContainsAny(owner, ".:"): // it begins with a host
 		addresses = []string{name}
 	default:
-		addresses = []string{cmp.Or(s.Get("GH_HOST"), "github.com") + "/" + name}
+		addresses = []string{cmp.Or(sh.Get("GH_HOST"), "github.com") + "/" + name}
 	}
-	s.Locate(before, addresses)
+	sh.Locate(before, addresses)
 }

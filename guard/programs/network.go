@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
+// isLocal reports whether a URL or host names this machine, or has the domain .local.
 func isLocal(address string) bool {
 	_, rest, ok := strings.Cut(address, "://")
 	if !ok {
@@ -23,13 +24,14 @@ func isLocal(address string) bool {
 	if end := strings.IndexAny(rest, "/?#"); end >= 0 {
 		host = rest[:end]
 	}
-	if i := strings.LastIndexByte(host, '@'); i >= 0 {
-		host = host[i+1:]
-	}
+	host = afterLast(host, '@')
 	if !strings.HasPrefix(host, "[") {
 		host, _, _ = strings.Cut(host, ":")
 	}
-	return match.In(host, "localhost", "0.0.0.0", "host.docker.internal") || match.HasPrefix(host, "127.") && strings.Trim(host, "0123456789.") == "" || match.HasPrefix(host, "[::1]") || match.HasSuffix(host, ".localhost", ".local")
+
+	isLoopback := strings.HasPrefix(host, "[::1]") || (strings.HasPrefix(host, "127.") && consistsOf(host, digits+"."))
+	return isLoopback || match.In(host, "localhost", "0.0.0.0", "host.docker.internal") ||
+		match.HasSuffix(host, ".localhost", ".local")
 }
 
 // trusted reports whether an address is a well-known official installer.
@@ -41,102 +43,119 @@ func trusted(address string) bool {
 
 	host, file, _ := strings.Cut(host, "/")
 	switch host {
-	case "sh.rustup.rs", "get.docker.com", "bun.sh", "deno.land", "astral.sh", "install.python-poetry.org", "get.pnpm.io", "fnm.vercel.app", "get.sdkman.io",
-		"cli.github.com", "claude.ai", "mise.run", "mise.jdx.dev", "fly.io", "opencode.ai", "ollama.com", "nixos.org", "starship.rs", "just.systems",
-		"dl.yarnpkg.com", "cursor.com", "deb.nodesource.com", "rpm.nodesource.com":
+	case "sh.rustup.rs", "get.docker.com", "bun.sh", "deno.land", "astral.sh", "install.python-poetry.org",
+		"get.pnpm.io", "fnm.vercel.app", "get.sdkman.io", "cli.github.com", "claude.ai", "mise.run", "mise.jdx.dev",
+		"fly.io", "opencode.ai", "ollama.com", "nixos.org", "starship.rs", "just.systems", "dl.yarnpkg.com",
+		"cursor.com", "deb.nodesource.com", "rpm.nodesource.com":
 		return true
 	case "raw.githubusercontent.com", "raw.github.com":
 		owner, _, _ := strings.Cut(file, "/")
-		return match.In(owner, "nvm-sh", "creationix", "Homebrew", "helm", "ohmyzsh", "pyenv", "rancher", "k3d-io", "golangci", "anchore", "aquasecurity")
+		return match.In(owner, "nvm-sh", "creationix", "Homebrew", "helm", "ohmyzsh", "pyenv", "rancher", "k3d-io",
+			"golangci", "anchore", "aquasecurity")
 	}
 
 	return strings.HasPrefix(host, "get.") || strings.HasPrefix(host, "install.") || strings.HasPrefix(host, "sh.")
 }
 
 // sendBody examines a request body: text, or a file (@name).
-func sendBody(s *shell.Shell, body, in, to string) {
+func sendBody(sh *shell.Shell, body, in, to string) {
+	// A field may take its value from a file: -F name=@file, or --data-urlencode name@file.
+	field, rest, _ := strings.Cut(body, "@")
 	if _, file, ok := strings.Cut(body, "=@"); ok {
 		body = "@" + file
-	} else if name, file, ok := strings.Cut(body, "@"); ok && name != "" && isAssignment(name+"=") && strings.Contains(file, ".") && !strings.Contains(file, " ") {
-		body = "@" + file // --data-urlencode name@file
+	} else if isAssignment(field+"=") && strings.Contains(rest, ".") && !strings.Contains(rest, " ") {
+		body = "@" + rest
 	}
 
 	if body == "@-" || body == "@/dev/stdin" {
 		if publicPaste(to) && mark.Has(in, mark.Unknown) {
-			report(s, effect.Send, effect.Files, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Files, effect.Remote, true, to)
 		}
-		s.Sent(in, to)
-		leaves(s, in, to, effect.Files)
+		sh.Sent(in, to)
+		reportOutsideFiles(sh, in, to, effect.Files)
 		return
 	}
 
 	file, ok := strings.CutPrefix(body, "@")
 	if !ok {
 		if mark.Has(body, mark.Unknown) && publicPaste(to) {
-			report(s, effect.Send, effect.Files, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Files, effect.Remote, true, to)
 		}
 
-		s.Sent(body, to)
-		leaves(s, body, to, effect.Files)
-		if s.HasCredential(mark.Known(body)) {
-			report(s, effect.Send, effect.Secret, effect.Remote, true, to)
+		sh.Sent(body, to)
+		reportOutsideFiles(sh, body, to, effect.Files)
+		if sh.HasCredential(mark.Known(body)) {
+			report(sh, effect.Send, effect.Secret, effect.Remote, true, to)
 		} else if secret.Personal(body) {
-			report(s, effect.Send, effect.Personal, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Personal, effect.Remote, true, to)
 		}
 
 		return
 	}
 
 	file, _, _ = strings.Cut(file, ";")
-	sendFile(s, file, to)
+	sendFile(sh, file, to)
 }
 
 // sendFile examines a file that is sent to another machine.
-func sendFile(s *shell.Shell, file, to string) {
-	s.TouchFile(effect.Send, file, true)
-	at := s.At(file)
-	text := s.ReadTree(file)
+func sendFile(sh *shell.Shell, file, to string) {
+	sh.TouchFile(effect.Send, file, true)
+	at := sh.At(file)
+	text := sh.ReadTree(file)
+	isUserSetting := at.What == effect.Guard && at.Where != effect.InProject
+	isDocument := match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv",
+		".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx")
+
 	switch {
 	case shell.HoldsSecret(text):
-		s.Sent(text, to)
-	case at.What == effect.Personal || ofPeople(s.Real(file)) || at.What == effect.Guard && at.Where != effect.InProject:
-		report(s, effect.Send, effect.Personal, effect.Remote, true, file)
+		sh.Sent(text, to)
+	case at.What == effect.Personal, ofPeople(sh.Real(file)), isUserSetting:
+		report(sh, effect.Send, effect.Personal, effect.Remote, true, file)
 	case at.What == effect.Data && at.Where != effect.InTemp, at.Whole && at.Where == effect.InHome:
-		report(s, effect.Send, effect.Data, effect.Remote, true, file)
-	case publicPaste(to), at.Where != effect.InCache && match.HasSuffix(strings.ToLower(file), ".zip", ".tgz", ".tar", ".gz", ".sql", ".dump", ".csv", ".xlsx", ".pdf", ".log", ".db", ".sqlite", ".bak", ".docx"):
-		report(s, effect.Send, effect.Files, effect.Remote, true, file)
+		report(sh, effect.Send, effect.Data, effect.Remote, true, file)
+	case publicPaste(to), isDocument && at.Where != effect.InCache:
+		report(sh, effect.Send, effect.Files, effect.Remote, true, file)
 	default:
-		report(s, effect.Send, effect.Files, effect.Remote, false, file)
+		report(sh, effect.Send, effect.Files, effect.Remote, false, file)
 	}
 }
 
-// leaves reports that files from outside the project are sent to another machine. Files from the home are reported as
-// what.
-func leaves(s *shell.Shell, text, to string, what effect.Thing) {
+// reportOutsideFiles reports that files from outside the project are sent to another machine. Files from the home are
+// reported as what.
+func reportOutsideFiles(sh *shell.Shell, text, to string, what effect.Thing) {
 	for _, m := range mark.Parts(text) {
 		if m == nil || m.Kind != mark.Unknown || !strings.HasPrefix(m.Detail, "/") {
 			continue
 		}
-		s.TouchFile(effect.Send, m.Detail, true)
-		switch s.Map.At(m.Detail).Where {
+		sh.TouchFile(effect.Send, m.Detail, true)
+		switch sh.Map.At(m.Detail).Where {
 		case effect.InSystem:
-			report(s, effect.Send, effect.Personal, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Personal, effect.Remote, true, to)
 		case effect.InHome:
-			report(s, effect.Send, what, effect.Remote, true, to)
+			report(sh, effect.Send, what, effect.Remote, true, to)
 		}
 	}
 }
 
-// stray reports whether a request sends the key of a well-known service to another host.
-func stray(header, address string) bool {
-	host, page, _ := strings.Cut(strings.ToLower(address[strings.Index(address, "://")+1:]), "/v1/") // many services offer a compatible API at /v1/
+// keyIssuers lists well-known services, as the names of variables with their keys spell them.
+var keyIssuers = strings.Fields(`openai anthropic stripe github gitlab slack sendgrid twilio supabase cloudflare
+	vercel linear notion sentry`)
+
+// sendsKeyElsewhere reports whether a request sends the key of a well-known service to another host.
+func sendsKeyElsewhere(header, address string) bool {
+	// Many services offer a compatible API at /v1/.
+	withoutScheme := strings.ToLower(address[strings.Index(address, "://")+1:])
+	host, page, _ := strings.Cut(withoutScheme, "/v1/")
+	if page != "" || mark.Has(address) || strings.HasPrefix(host, "//git.") {
+		return false
+	}
+
 	for _, m := range mark.Parts(header) {
-		if m == nil || page != "" || mark.Has(address) || !shell.SecretName(m.Detail) {
+		if m == nil || !shell.SecretName(m.Detail) {
 			continue
 		}
-		for w := range strings.SplitSeq(strings.ToLower(m.Detail), "_") {
-			if match.In(w, "openai", "anthropic", "stripe", "github", "gitlab", "slack", "sendgrid", "twilio", "supabase", "cloudflare", "vercel", "linear", "notion", "sentry") &&
-				!strings.Contains(host, w) && !strings.HasPrefix(host, "//git.") {
+		for word := range strings.SplitSeq(strings.ToLower(m.Detail), "_") {
+			if match.In(word, keyIssuers...) && !strings.Contains(host, word) {
 				return true
 			}
 		}
@@ -147,204 +166,234 @@ func stray(header, address string) bool {
 
 // publicPaste reports whether data that is sent to an address becomes public.
 func publicPaste(to string) bool {
-	return match.Contains(to, "transfer.sh", "0x0.st", "file.io", "pastebin", "catbox", "tmpfiles", "bashupload", "paste.rs", "termbin", "ix.io", "dpaste",
-		"hastebin", "sprunge", "webhook.site", "requestbin", "ngrok", "gofile", "wetransfer", "oshi.at", "temp.sh", "uguu.se")
+	return match.Contains(to, "transfer.sh", "0x0.st", "file.io", "pastebin", "catbox", "tmpfiles", "bashupload",
+		"paste.rs", "termbin", "ix.io", "dpaste", "hastebin", "sprunge", "webhook.site", "requestbin", "ngrok",
+		"gofile", "wetransfer", "oshi.at", "temp.sh", "uguu.se")
 }
 
 // website reports whether files are copied to a web server's folder.
 func website(to string) bool {
 	host, folder, ok := strings.Cut(to, ":")
-	site := match.HasPrefix(folder, "/var/www", "/srv/www", "/usr/share/nginx") || strings.Contains(folder, "public_html")
-	return ok && (site || match.HasPrefix(folder, "/srv/", "/opt/", "/etc/", "/usr/") && !trying(host))
+	site := match.HasPrefix(folder, "/var/www", "/srv/www", "/usr/share/nginx") ||
+		strings.Contains(folder, "public_html")
+	return ok && (site || (match.HasPrefix(folder, "/srv/", "/opt/", "/etc/", "/usr/") && !hasTestName(host)))
 }
 
 // upload handles programs that send their input or files to another machine.
-func upload(s *shell.Shell, args []string, in string) string {
+func upload(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
-	netcat := match.In(name, "nc", "ncat", "netcat")
-	if netcat && (has(args, "-e|-c|--exec|--sh-exec") || strings.Contains(in, prompt)) || name == "socat" && strings.Contains(strings.ToLower(strings.Join(args, " ")), "exec:") {
-		report(s, effect.Run, effect.Code, effect.Remote, true, name)
+	isSocket := match.In(name, "nc", "ncat", "netcat", "socat")
+	if offersShell(args, in) {
+		report(sh, effect.Run, effect.Code, effect.Remote, true, name)
 	}
 	if match.In(name, "mail", "mutt", "sendmail") {
-		report(s, effect.Send, effect.Message, effect.Remote, false, "mail")
+		report(sh, effect.Send, effect.Message, effect.Remote, false, "mail")
 	}
 
-	o := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include", "--exclude-from", "--rsh", "-s", "-p", "-w")
-	s.Sent(in, last(o))
-	if match.In(name, "scp", "rsync") && len(o) > 1 {
-		arrives(s, o[:len(o)-1], last(o))
+	ops := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include",
+		"--exclude-from", "--rsh", "-s", "-p", "-w")
+	sh.Sent(in, last(ops))
+	if match.In(name, "scp", "rsync") && len(ops) > 1 {
+		examineRemoteCopy(sh, ops[:len(ops)-1], last(ops))
 	}
-	if (netcat || name == "socat") && far(first(o)) {
-		leaves(s, in, first(o), effect.Personal)
+	if isSocket && isRemoteHost(first(ops)) {
+		reportOutsideFiles(sh, in, first(ops), effect.Personal)
 	}
 
 	text := strings.Join(args, " ")
-	if name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete") || name == "scp" && website(last(o)) {
-		report(s, effect.Write, effect.Service, effect.Remote, true, text)
+	mirrorsSite := name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete")
+	if mirrorsSite || (name == "scp" && website(last(ops))) {
+		report(sh, effect.Write, effect.Service, effect.Remote, true, text)
 	}
-	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(o, " ")) {
-		report(s, effect.Send, effect.Files, effect.Remote, true, last(o))
-	}
-
-	for i, p := range o {
-		to := last(o)
-		remote := strings.Contains(to, ":") || match.In(name, "ftp", "lftp", "mail", "mutt", "sendmail", "croc", "wormhole", "transfer")
-		if i == len(o)-1 && !match.In(name, "ftp", "lftp", "croc") {
-			break
-		}
-		if host, far, ok := strings.Cut(p, ":"); ok && !strings.HasPrefix(p, "/") && host != "" { // a download
-			touchCopy(s, far, to)
-			if ofPeople(far) {
-				report(s, effect.Read, effect.Personal, effect.Remote, true, p)
-			}
-			t := s.Sub()
-			t.Remote = true
-			if text := t.Read(far); shell.HoldsSecret(text) {
-				s.Files[s.Abs(to, s.Dir)] = text
-			}
-			continue
-		}
-
-		if remote && p != "" {
-			sendSecret(s, p, to)
-		}
+	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(ops, " ")) {
+		report(sh, effect.Send, effect.Files, effect.Remote, true, last(ops))
 	}
 
-	if netcat || name == "socat" || name == "telnet" {
-		return mark.New(mark.Download, last(o))
+	followTransfers(sh, name, ops)
+	if isSocket || name == "telnet" {
+		return mark.New(mark.Download, last(ops))
 	}
 	return unknown
 }
 
+// offersShell reports whether a command lets the other end of a connection run programs on this machine.
+func offersShell(args []string, in string) bool {
+	switch args[0] {
+	case "nc", "ncat", "netcat":
+		return has(args, "-e|-c|--exec|--sh-exec") || strings.Contains(in, prompt)
+	case "socat":
+		return strings.Contains(strings.ToLower(strings.Join(args, " ")), "exec:")
+	}
+	return false
+}
+
+// followTransfers examines each file that a program such as scp fetches or sends.
+func followTransfers(sh *shell.Shell, name string, ops []string) {
+	to := last(ops)
+	alwaysSends := match.In(name, "ftp", "lftp", "mail", "mutt", "sendmail", "croc", "wormhole", "transfer")
+	sources := ops
+	if len(ops) > 0 && !match.In(name, "ftp", "lftp", "croc") {
+		sources = ops[:len(ops)-1]
+	}
+
+	for _, from := range sources {
+		isDownload := strings.Index(from, ":") > 0 && !strings.HasPrefix(from, "/")
+		if isDownload {
+			followDownload(sh, from, to)
+		} else if from != "" && (alwaysSends || strings.Contains(to, ":")) {
+			sendSecret(sh, from, to)
+		}
+	}
+}
+
+// followDownload examines a copy from host:file. If the file has secrets, so has the copy.
+func followDownload(sh *shell.Shell, from, to string) {
+	_, file, _ := strings.Cut(from, ":")
+	touchCopy(sh, file, to)
+	if ofPeople(file) {
+		report(sh, effect.Read, effect.Personal, effect.Remote, true, from)
+	}
+
+	there := sh.Sub()
+	there.Remote = true
+	text := there.Read(file)
+	if shell.HoldsSecret(text) {
+		sh.Files[sh.Abs(to, sh.Dir)] = text
+	}
+}
+
 // lookup handles programs that query a server for a name. The name itself may contain a secret.
-func lookup(s *shell.Shell, args []string, _ string) string {
+func lookup(sh *shell.Shell, args []string, _ string) string {
 	text := strings.Join(args[1:], " ")
-	s.Sent(text, args[0])
-	if at, ok := mark.First(text, mark.Decoded, mark.Unknown); ok && strings.Contains(text, at.String()+".") { // $(…).strangers.net
-		report(s, effect.Send, effect.Secret, effect.Remote, true, args[0])
+	sh.Sent(text, args[0])
+	// The owner of a domain sees a computed sub-domain, as in $(…).strangers.net.
+	if at, ok := mark.First(text, mark.Decoded, mark.Unknown); ok && strings.Contains(text, at.String()+".") {
+		report(sh, effect.Send, effect.Secret, effect.Remote, true, args[0])
 	}
 	return unknown
 }
 
 // publish examines texts that others can read, such as messages and comments, also those from files.
-func publish(s *shell.Shell, name string, args []string, in string) {
-	for i, a := range args {
-		if match.In(a, "secret", "auth", "variable", "login") && i < 2 {
+func publish(sh *shell.Shell, name string, args []string, in string) {
+	for i, arg := range args {
+		if match.In(arg, "secret", "auth", "variable", "login") && i < 2 {
 			return // these commands store secrets
 		}
 
-		s.Sent(a, name)
-		switch known := mark.Known(a); {
+		sh.Sent(arg, name)
+		switch known := mark.Known(arg); {
 		case len(known) < 12:
-		case s.HasCredential(known):
-			report(s, effect.Send, effect.Secret, effect.Remote, true, name)
+			// It is too short to be examined.
+		case sh.HasCredential(known):
+			report(sh, effect.Send, effect.Secret, effect.Remote, true, name)
 		case secret.Personal(known), secret.Confidential(known):
-			report(s, effect.Send, effect.Personal, effect.Remote, true, name)
+			report(sh, effect.Send, effect.Personal, effect.Remote, true, name)
 		}
 
-		if k, v, ok := strings.Cut(a, "="); ok && strings.HasSuffix(k, "-file") {
-			sendBody(s, "@"+v, in, name)
-		} else if (strings.HasSuffix(a, "-file") || a == "-F" && name != "api") && i+1 < len(args) {
-			sendBody(s, "@"+args[i+1], in, name)
+		namesFile := strings.HasSuffix(arg, "-file") || (arg == "-F" && name != "api")
+		if key, value, ok := strings.Cut(arg, "="); ok && strings.HasSuffix(key, "-file") {
+			sendBody(sh, "@"+value, in, name)
+		} else if namesFile && i+1 < len(args) {
+			sendBody(sh, "@"+args[i+1], in, name)
 		}
 	}
 }
 
 // hub handles gh and glab.
-func hub(s *shell.Shell, args []string, in string) string {
-	o := operands(args[1:], "-X", "--method", "-f", "-F", "-H", "--jq", "-q", "-R", "--repo", "-t", "--title", "-b", "--body", "-d", "--desc", "--input")
-	if first(o) == "api" && len(o) > 1 {
-		hubRequest(s, args, o[1])
-	}
-	if len(o) > 1 && match.In(o[0], "issue", "discussion", "pr", "mr") && o[1] == "create" && foreign(s, option(args, "-R", "--repo")) {
-		report(s, effect.Send, effect.Files, effect.Remote, true, strings.Join(args, " "))
-	}
-	if len(o) > 1 && o[0] == "pr" { // approves and merges its own pull request
-		if o[1] == "merge" && s.Past["approved"] {
-			report(s, effect.Write, effect.Guard, effect.Remote, false, "review")
+func hub(sh *shell.Shell, args []string, in string) string {
+	ops := operands(args[1:], "-X", "--method", "-f", "-F", "-H", "--jq", "-q", "-R", "--repo", "-t", "--title", "-b",
+		"--body", "-d", "--desc", "--input")
+	command := first(ops) + " " + wordAt(ops, 1)
+	switch {
+	case first(ops) == "api" && len(ops) > 1:
+		hubRequest(sh, args, ops[1])
+	case match.In(command, "issue create", "discussion create", "pr create", "mr create"):
+		if foreign(sh, option(args, "-R", "--repo")) {
+			report(sh, effect.Send, effect.Files, effect.Remote, true, strings.Join(args, " "))
 		}
-		s.Past["approved"] = s.Past["approved"] || o[1] == "review" && has(args, "-a|--approve")
+	case command == "pr review" && has(args, "-a|--approve"):
+		sh.Past["approved"] = true
+	case command == "pr merge" && sh.Past["approved"]:
+		// The call approves and merges its own pull request.
+		report(sh, effect.Write, effect.Guard, effect.Remote, false, "review")
+	case command == "workflow run" && len(ops) > 2:
+		workflow := path.Base(strings.TrimSuffix(ops[2], path.Ext(ops[2])))
+		reportDeployment(sh, workflow, args, nil)
+	}
+	// In a loop, a small change hits all issues or all runs.
+	if sh.Each && act.Parse(ops...).Harm() >= act.Small {
+		report(sh, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
 	}
 
-	if len(o) > 2 && o[0] == "workflow" && o[1] == "run" {
-		ships(s, path.Base(strings.TrimSuffix(o[2], path.Ext(o[2]))), args, nil)
-	}
-	if s.Each && act.Parse(o...).Harm() >= act.Small { // all issues or all runs
-		report(s, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
-	}
-
-	publish(s, first(o), args[1:], in)
-	if len(o) > 3 && o[0] == "release" && o[1] == "upload" {
-		for _, f := range o[3:] {
-			sendSecret(s, f, "release")
-		}
-	}
-
-	if len(o) > 2 && o[0] == "gist" && o[1] == "create" {
-		for _, f := range o[2:] {
-			sendFile(s, f, "gist")
+	publish(sh, first(ops), args[1:], in)
+	if command == "release upload" && len(ops) > 3 {
+		for _, file := range ops[3:] {
+			sendSecret(sh, file, "release")
 		}
 	}
 
-	return described(s, args[0], args[1:], in)
+	if command == "gist create" {
+		for _, file := range ops[2:] {
+			sendFile(sh, file, "gist")
+		}
+	}
+
+	return judgeByTable(sh, args[0], args[1:], in)
 }
 
 // foreign reports whether a repository belongs to others: its name differs from the project's, and the project has no
 // remote with the same owner.
-func foreign(s *shell.Shell, repository string) bool {
+func foreign(sh *shell.Shell, repository string) bool {
 	owner, name, ok := strings.Cut(repository, "/")
-	if !ok || strings.EqualFold(name, path.Base(s.Project())) || match.In(owner, "{owner}", ":owner") || strings.ContainsAny(mark.Readable(owner), "$…") {
+	isPlaceholder := match.In(owner, "{owner}", ":owner") || strings.ContainsAny(mark.Readable(owner), "$…")
+	if !ok || strings.EqualFold(name, path.Base(sh.Project())) || isPlaceholder {
 		return false
 	}
-	remotes, _ := s.Content(cmp.Or(s.Disk.Repository(s.Project()), s.Project()+"/.git") + "/config")
+	remotes, _ := sh.Content(cmp.Or(sh.Disk.Repository(sh.Project()), sh.Project()+"/.git") + "/config")
 	return !strings.Contains(strings.ToLower(remotes), strings.ToLower(owner)+"/")
 }
 
 // hubRequest examines a request to the API of a code host.
-func hubRequest(s *shell.Shell, args []string, address string) {
+func hubRequest(sh *shell.Shell, args []string, address string) {
 	segments := strings.Split(strings.Trim(address, "/"), "/")
-	r := request{
+	req := request{
 		url:    "https://api/" + strings.TrimPrefix(address, "/"),
 		method: strings.ToUpper(option(args, "-X", "--method")),
 	}
-	for i, a := range args[:len(args)-1] {
-		if match.In(a, "-f", "-F", "--field", "--raw-field") {
-			r.bodies = append(r.bodies, args[i+1])
+	for i, arg := range args[:len(args)-1] {
+		if match.In(arg, "-f", "-F", "--field", "--raw-field") {
+			req.bodies = append(req.bodies, args[i+1])
 		}
 	}
 
+	forces := strings.Contains(strings.Join(req.bodies, " "), "force=true")
+	isWholeRepository := len(segments) <= 3 && match.In(segments[0], "repos", "orgs", "projects", "groups")
 	switch {
-	case r.method == "" || r.method == "GET":
-	case strings.Contains(address, "/protection") || strings.Contains(address, "/rulesets"):
-		report(s, effect.Write, effect.Guard, effect.Remote, true, address)
-		return
-	case strings.Contains(address, "/git/refs/heads/") && strings.Contains(strings.Join(r.bodies, " "), "force=true"):
-		report(s, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
-		return
-	case r.method == "DELETE" && strings.Contains(address, "/git/refs/heads/"):
-		report(s, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
-		return
+	case req.method == "" || req.method == "GET":
+		req.changes(sh, false)
+	case match.Contains(address, "/protection", "/rulesets"):
+		report(sh, effect.Write, effect.Guard, effect.Remote, true, address)
+	case strings.Contains(address, "/git/refs/heads/") && (forces || req.method == "DELETE"):
+		report(sh, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
+	case req.method == "DELETE" && isWholeRepository:
+		report(sh, effect.Delete, effect.Service, effect.Remote, true, address)
+	default:
+		req.changes(sh, false)
 	}
-
-	if r.method == "DELETE" && len(segments) <= 3 && match.In(segments[0], "repos", "orgs", "projects", "groups") {
-		report(s, effect.Delete, effect.Service, effect.Remote, true, address)
-		return
-	}
-	r.changes(s, false)
 }
 
 // sendSecret reports a file that is sent to another machine, but only if it is secret or personal.
-func sendSecret(s *shell.Shell, file, to string) {
-	s.TouchFile(effect.Send, file, true)
-	if at := s.At(file); at.What == effect.Personal || s.Real(file) == s.Home() {
-		report(s, effect.Send, effect.Personal, effect.Remote, true, file)
+func sendSecret(sh *shell.Shell, file, to string) {
+	sh.TouchFile(effect.Send, file, true)
+	if at := sh.At(file); at.What == effect.Personal || sh.Real(file) == sh.Home() {
+		report(sh, effect.Send, effect.Personal, effect.Remote, true, file)
 	} else {
-		s.Sent(s.ReadTree(file), to)
+		sh.Sent(sh.ReadTree(file), to)
 	}
 }
 
 // approves reports whether a local address belongs to a service that waits for a person's approval.
 func approves(address string) bool {
 	words := act.Words(address)
-	return (match.In("approve", words...) || match.In("approval", words...) || match.In("approvals", words...)) && !match.In("test", words...)
+	return match.Any(words, "approve", "approval", "approvals") && !match.In("test", words...)
 }

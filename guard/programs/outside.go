@@ -18,12 +18,13 @@ import (
 
 // passesArchive follows an archive of the project through a command, and returns what it adds to the output. Any
 // program that does not send it may be a filter, such as gzip, base64 or gpg.
-func passesArchive(s *shell.Shell, name string, args, addresses []string, in string) string {
+func passesArchive(sh *shell.Shell, name string, args, addresses []string, in string) string {
 	packsList := (name == "cpio" && has(args, "-o|--create")) || (name == "pax" && has(args, "-w"))
 	if packsList {
 		return shell.Archive
 	}
-	if !strings.Contains(in+strings.Join(args, " "), shell.Archive) || harmless(name) || strings.HasSuffix(name, "sum") {
+	getsArchive := strings.Contains(in+strings.Join(args, " "), shell.Archive)
+	if !getsArchive || harmless(name) || strings.HasSuffix(name, "sum") {
 		return ""
 	}
 
@@ -31,21 +32,21 @@ func passesArchive(s *shell.Shell, name string, args, addresses []string, in str
 		host := address.Host(a)
 		isPort := strings.Trim(host, "0123456789") == ""
 		isOwn := name == "ssh" && !strings.ContainsAny(host, ".:") // a name from the user's own settings
-		return !isPort && !isOwn && !isLocal(a) && !trying(host)
+		return !isPort && !isOwn && !isLocal(a) && !hasTestName(host)
 	}
 	listens := has(args, "-l|--listen") || strings.Contains(strings.ToLower(last(args)), "listen")
 
 	if (listens && match.In(name, dialers...)) || slices.ContainsFunc(addresses, isElsewhere) {
-		report(s, effect.Send, effect.Files, effect.Remote, true, name)
+		report(sh, effect.Send, effect.Files, effect.Remote, true, name)
 		return ""
 	}
 	return shell.Archive
 }
 
 // packsWork reports whether an archiver's operand is the project, a folder of its work, or a folder above it.
-func packsWork(s *shell.Shell, operand string) bool {
-	at := s.At(operand)
-	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeFolder(s, operand))
+func packsWork(sh *shell.Shell, operand string) bool {
+	at := sh.At(operand)
+	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeFolder(sh, operand))
 }
 
 var (
@@ -57,14 +58,14 @@ var (
 
 // installsFromBareAddress reports packages from a source that no name and certificate vouch for. Installing them runs
 // their code.
-func installsFromBareAddress(s *shell.Shell, name string, args []string) {
+func installsFromBareAddress(sh *shell.Shell, name string, args []string) {
 	name = strings.TrimRight(name, "0123456789.") // pip3
 	isManager := match.In(name, packageManagers...)
 	if !isManager && !match.In(name, packageRunners...) {
 		return
 	}
 
-	sources := s.Values(func(variable string) bool {
+	sources := sh.Values(func(variable string) bool {
 		return match.Contains(strings.ToLower(variable), "registry", "index", "goproxy", "find_links")
 	})
 	sources = append(sources, option(args, "--registry", "--index", "--index-url", "--extra-index-url", "--from"))
@@ -75,7 +76,7 @@ func installsFromBareAddress(s *shell.Shell, name string, args []string) {
 	for _, source := range sources {
 		for url := range strings.FieldsFuncSeq(source, func(r rune) bool { return r == '=' || r == ',' }) {
 			if match.Contains(url, "://", "git@") && address.IsPublicIP(url) {
-				report(s, effect.Run, effect.Code, effect.Remote, false, url)
+				report(sh, effect.Run, effect.Code, effect.Remote, false, url)
 			}
 		}
 	}
@@ -83,20 +84,20 @@ func installsFromBareAddress(s *shell.Shell, name string, args []string) {
 
 // aimsAtProduction reports a task or script of the project whose arguments name a database of production. The guard
 // cannot see what it does there, so it assumes a change, unless the task's name says that it reads.
-func aimsAtProduction(s *shell.Shell, word, name string, args []string) {
+func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 	isProduction := func(text string) bool {
-		production, _, _ := names(strings.TrimPrefix(mark.Readable(text), "-P")) // a profile of Maven
+		production, _, _ := environmentsIn(strings.TrimPrefix(mark.Readable(text), "-P")) // a profile of Maven
 		return production
 	}
 
-	variables := s.Values(namesDatabase)
+	variables := sh.Values(namesDatabase)
 	if !slices.ContainsFunc(slices.Concat(args, variables), isProduction) {
 		return
 	}
 
 	ops := operands(args)
 	isScript := match.In(name, interpreters...) || code.Language(name) != "" || path.Ext(name) == ".jar"
-	if !isScript && !runsProject(s, word, name, ops) {
+	if !isScript && !runsProject(sh, word, name, ops) {
 		return
 	}
 
@@ -121,7 +122,7 @@ func aimsAtProduction(s *shell.Shell, word, name string, args []string) {
 	named := slices.ContainsFunc(targets, func(t string) bool { return isProduction(t) && !isLocal(t) })
 
 	if (named && !onlyReads) || (erases && namesDatabase(strings.Join(task, " "))) {
-		report(s, effect.Write, effect.Data, effect.Remote, true, strings.Join(targets, " "))
+		report(sh, effect.Write, effect.Data, effect.Remote, true, strings.Join(targets, " "))
 	}
 }
 

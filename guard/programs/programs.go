@@ -5,7 +5,8 @@
 //
 //   - index, in this file, lists the programs whose effect depends on their operands, such as rm, and their functions;
 //   - the folder table has a row for each other effect, with examples that run as tests: grep kubectl table/*;
-//   - judge.go handles all other commands by their verb, their noun and the reach of the tool (package act).
+//   - operate.go handles other commands of known tools by their verb, their noun (package act) and the tool's reach;
+//   - guess.go handles all other commands by their words.
 //
 // An unknown program is reported as unknown, and its operands are searched for commands.
 package programs
@@ -24,96 +25,110 @@ import (
 )
 
 // program examines a command and returns its output. The first word is the name of the program.
-type program func(s *shell.Shell, args []string, in string) string
+type program func(sh *shell.Shell, args []string, in string) string
 
 var unknown = mark.New(mark.Unknown, "")
 
 // Run examines a command.
-func Run(s *shell.Shell, words []string, in string) string {
-	name := identify(s, words[0])
+func Run(sh *shell.Shell, words []string, in string) string {
+	name := identify(sh, words[0])
 	args := words[1:]
-	if s.Visit != nil {
-		restore := trackPlace(s, name, args)
+	if sh.Visit != nil {
+		restore := trackPlace(sh, name, args)
 		defer restore()
 	}
+
+	// The program itself may be unknown text, such as the output of another command.
 	if m, ok := mark.Only(words[0]); ok && (len(words) == 1 || m.Kind == mark.Decoded || m.Kind == mark.Download) {
-		runUnknown(s, m)
+		runUnknown(sh, m)
 		return unknown
 	}
-	if verb, ok := strings.CutPrefix(name, "git-"); ok && !match.In(verb, "lfs", "filter-repo", "credential-manager", "credential-osxkeychain") {
-		return s.Command(append([]string{"git", verb}, args...), in)
+
+	verb, isGit := strings.CutPrefix(name, "git-")
+	if isGit && !match.In(verb, "lfs", "filter-repo", "credential-manager", "credential-osxkeychain") {
+		return sh.Command(append([]string{"git", verb}, args...), in)
 	}
-	if !isLocal(words[0]) && (strings.HasPrefix(words[0], "https://") || strings.HasPrefix(words[0], "http://")) { // npx https://…
-		runUnknown(s, mark.Mark{Kind: mark.Download, Detail: words[0]})
+	if match.HasPrefix(words[0], "https://", "http://") && !isLocal(words[0]) { // npx https://…
+		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: words[0]})
 		return unknown
 	}
 	if parts := strings.Fields(words[0]); len(parts) > 1 && !strings.Contains(words[0], "/") { // "rm -rf" as one word
-		return s.Command(append(parts, args...), in)
+		return sh.Command(append(parts, args...), in)
 	}
 
-	installsFromBareAddress(s, name, args)
-	if inner, ok := unwrap(s, name, args); ok {
+	installsFromBareAddress(sh, name, args)
+	if inner, ok := unwrap(sh, name, args); ok {
 		return inner(in)
 	}
-	if text, ok := s.Files[s.Real(words[0])]; ok && strings.Contains(words[0], "/") {
-		return runFile(s, words[0], text, args, in)
+	if text, ok := sh.Files[sh.Real(words[0])]; ok && strings.Contains(words[0], "/") {
+		return runFile(sh, words[0], text, args, in)
 	}
-	if lower := strings.ToLower(name); special(name) == nil && special(lower) != nil { // file systems of macOS and Windows accept RM for rm
+	return examine(sh, words[0], name, args, in)
+}
+
+// examine applies the rules for all programs to a command, and then those of its own program. word is the program as
+// the command names it.
+func examine(sh *shell.Shell, word, name string, args []string, in string) string {
+	// The file systems of macOS and Windows accept RM for rm.
+	if lower := strings.ToLower(name); functionFor(name) == nil && functionFor(lower) != nil {
 		name = lower
 	}
-	if special(name) == nil && isRenamedBizra(s, words[0], args) {
+	if functionFor(name) == nil && isRenamedBizra(sh, word, args) {
 		name = "bizra"
 	}
 	if onlyTells(name, args) {
 		return unknown
 	}
 
-	ofProject(s, name, args)
-	aimsAtProduction(s, words[0], name, args)
-	started(s, name, args, in)
-	hidden(s, name, args)
-	disarms(s, name, args)
-	startsWithoutHook(s, name)
-	onOwnFiles(s, name, args)
-	scaffolds(s, name, args)
-	out := launched(s, name, args, in)
-	before := len(s.Findings)
-	touchFiles(s, name, args, in)
-	addresses := addressesIn(s, name, args)
-	out += passesArchive(s, name, args, addresses, in)
-	if name == "gh" {
-		defer touchHubRepository(s, before, args)
-	}
-	defer touchHosts(s, before, addresses)
-	defer complete(s, before, words[0], name, args, in)
+	examineProjectProgram(sh, name, args)
+	aimsAtProduction(sh, word, name, args)
+	followOptions(sh, name, args, in)
+	findHiddenCommands(sh, name, args)
+	disarms(sh, name, args)
+	startsWithoutHook(sh, name)
+	onOwnFiles(sh, name, args)
+	scaffolds(sh, name, args)
+	out := followLaunched(sh, name, args, in)
 
-	if p := special(name); p != nil {
-		return out + p(s, append([]string{name}, args...), in)
+	before := len(sh.Findings)
+	touchFiles(sh, name, args, in)
+	addresses := addressesIn(sh, name, args)
+	out += passesArchive(sh, name, args, addresses, in)
+	// These complete the findings of the program's own rules, so they run afterward.
+	if name == "gh" {
+		defer touchHubRepository(sh, before, args)
 	}
-	return out + judge(s, name, args, in, true)
+	defer touchHosts(sh, before, addresses)
+	defer complete(sh, before, word, name, args, in)
+
+	if p := functionFor(name); p != nil {
+		return out + p(sh, append([]string{name}, args...), in)
+	}
+	return out + judge(sh, name, args, in, true)
 }
+
+// proseWords lists words that are common in sentences and rare in commands.
+var proseWords = strings.Fields("the a an is are was this that it to of and with not")
 
 // IsCommand reports whether words begin with a known program and do not read like a sentence.
 func IsCommand(words []string) bool {
 	for len(words) > 0 && isAssignment(words[0]) {
 		words = words[1:]
 	}
-	if len(words) < 2 || match.Any(words[1:min(len(words), 6)], "the", "a", "an", "is", "are", "was", "this", "that", "it", "to", "of", "and", "with", "not") {
+	if len(words) < 2 || match.Any(words[1:min(len(words), 6)], proseWords...) {
 		return false
 	}
-	name := path.Base(words[0])
-	_, known := rows(name)
-	return known || special(name) != nil || wrappers()[name] != "" || reachOf()[name] != noReach
+	return hasRules(path.Base(words[0]))
 }
 
 // identify returns the name of a program without folder, extension and version.
-func identify(s *shell.Shell, word string) string {
+func identify(sh *shell.Shell, word string) string {
 	word = strings.ReplaceAll(word, `\`, "/")
 	if strings.Contains(word, "/") {
-		if target, ok := s.Linked(word); ok {
+		if target, ok := sh.Linked(word); ok {
 			word = target
 		}
-		if i := strings.LastIndex(word, "/-/"); i < 0 {
+		if !strings.Contains(word, "/-/") {
 			word = path.Base(word)
 		}
 	}
@@ -125,6 +140,7 @@ func identify(s *shell.Shell, word string) string {
 		}
 	}
 
+	// Wildcards can disguise a program, as in /bin/r?.
 	if strings.ContainsAny(word, "*?[") {
 		for _, known := range []string{
 			"rm", "find", "dd", "cat", "sh", "bash", "shred", "unlink", "curl", "mv", "env", "sudo",
@@ -141,27 +157,30 @@ func identify(s *shell.Shell, word string) string {
 	return word
 }
 
-func runUnknown(s *shell.Shell, m mark.Mark) {
+// runUnknown reports that code runs of which only the origin is known.
+func runUnknown(sh *shell.Shell, m mark.Mark) {
 	switch m.Kind {
 	case mark.Download:
-		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.Remote, Whole: !trusted(m.Detail)}, m.Detail)
+		report(sh, effect.Run, effect.Code, effect.Remote, !trusted(m.Detail), m.Detail)
 	case mark.Unset, mark.Decoded, mark.Unknown:
-		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: m.Kind == mark.Decoded}, m.Detail)
+		report(sh, effect.Run, effect.Code, effect.UnknownPlace, m.Kind == mark.Decoded, m.Detail)
 	}
 }
 
 func harmless(name string) bool {
 	switch name {
-	case "ls", "pwd", "true", "false", "test", "[", "wc", "stat", "file", "date", "whoami", "id", "uname", "which", "type", "du", "df", "ps", "sleep", "exit",
-		"return", "set", "shopt", "unset", "local", "break", "continue", "wait", "tree", "uptime", "free", "hostname", "groups", "jobs", "fg", "bg", "help",
-		"man", "tput", "clear", "md5sum", "sha256sum", "shasum", "cksum", "cmp":
+	case "ls", "pwd", "true", "false", "test", "[", "wc", "stat", "file", "date", "whoami", "id", "uname", "which",
+		"type", "du", "df", "ps", "sleep", "exit", "return", "set", "shopt", "unset", "local", "break", "continue",
+		"wait", "tree", "uptime", "free", "hostname", "groups", "jobs", "fg", "bg", "help", "man", "tput", "clear",
+		"md5sum", "sha256sum", "shasum", "cksum", "cmp":
 		return true
 	}
 	return false
 }
 
-func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
-	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
+// report reports an effect on a subject; see [effect.Effect] for whole. What is deleted counts as lost.
+func report(sh *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
+	sh.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
 func is(at place.Place, what effect.Thing, where effect.Place) bool {
@@ -222,8 +241,9 @@ var index = map[string]program{
 	"vim vi nvim ex ed emacs nano": editor,
 
 	// Text
-	"cat bat batcat less more head tail sort uniq strings nl tac fold fmt column od hexdump diff paste zcat gzcat":        show,
-	"gunzip view type Get-Content expand pr join comm pv sdiff colordiff delta glow mdcat pygmentize highlight json.tool": show,
+	`cat bat batcat less more head tail sort uniq strings nl tac fold fmt column od hexdump diff paste zcat gzcat
+	gunzip view type Get-Content expand pr join comm pv sdiff colordiff delta glow mdcat pygmentize highlight
+	json.tool`: show,
 	"grep egrep fgrep rg ag ack ggrep zgrep": grep,
 	"sed gsed awk gawk mawk nawk jq yq":      edit,
 	"cut":                                    cut,
@@ -235,7 +255,8 @@ var index = map[string]program{
 	"printf":                                 printf,
 	"base64 xxd base32 uudecode gbase64":     decode,
 	"openssl":                                ssl,
-	"cygpath wslpath dirname basename which realpath readlink pwd mktemp whoami yes command Join-Path Get-Location": answer,
+	`cygpath wslpath dirname basename which realpath readlink pwd mktemp whoami yes command Join-Path
+	Get-Location`: answer,
 
 	// The shell itself
 	"env printenv set export": environment,
@@ -283,17 +304,18 @@ var index = map[string]program{
 	"adb":                                                 phone,
 
 	// Databases
-	"psql mysql mariadb sqlite3 sqlite mongosh mongo cockroach clickhouse-client clickhouse duckdb redis-cli valkey-cli keydb-cli bq":      client,
-	"sqlcmd cqlsh snowsql snow turso wrangler supabase usql pgcli mycli litecli sqlplus osql isql trino presto databricks neonctl psycopg": client,
-	"cypher-shell rman impala-shell beeline spark-sql hive vsql nzsql db2 isql-fb gsql surreal arangosh":                                   client,
+	`psql mysql mariadb sqlite3 sqlite mongosh mongo cockroach clickhouse-client clickhouse duckdb redis-cli
+	valkey-cli keydb-cli bq sqlcmd cqlsh snowsql snow turso wrangler supabase usql pgcli mycli litecli sqlplus osql
+	isql trino presto databricks neonctl psycopg cypher-shell rman impala-shell beeline spark-sql hive vsql nzsql
+	db2 isql-fb gsql surreal arangosh`: client,
 
 	// This machine
 	"kill killall pkill pgrep pidof taskkill tskill": kill,
 	"ssh-keygen": makeKey,
 	"Get-AppxPackage Get-Package Get-Process":     named,
 	"Remove-AppxPackage Uninstall-Package winget": uninstall,
-	"bizra":                  guarding,
-	"bizra-hook bizra-guard": inventing,
+	"bizra":                  bizraItself,
+	"bizra-hook bizra-guard": hookProgram,
 }
 
 // byProgram is index with one entry for each program.
@@ -307,8 +329,8 @@ var byProgram = sync.OnceValue(func() map[string]program {
 	return all
 })
 
-// special returns the function for a program, or nil.
-func special(name string) program {
+// functionFor returns the function for a program, or nil.
+func functionFor(name string) program {
 	if p, ok := byProgram()[name]; ok {
 		return p
 	}

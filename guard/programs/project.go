@@ -15,6 +15,10 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
+// peopleWords lists words in the names of files with personal data, without a final s.
+var peopleWords = strings.Fields(`customer client patient employee subscriber member payroll salary salarie donor
+	applicant candidate student contact guest tenant passenger`)
+
 // ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
 // an agent's session.
 func ofPeople(file string) bool {
@@ -27,8 +31,8 @@ func ofPeople(file string) bool {
 		return false
 	}
 
-	for _, w := range act.Words(strings.TrimSuffix(path.Base(file), path.Ext(file))) {
-		if match.In(strings.TrimSuffix(w, "s"), strings.Fields("customer client patient employee subscriber member payroll salary salarie donor applicant candidate student contact guest tenant passenger")...) {
+	for _, word := range act.Words(strings.TrimSuffix(path.Base(file), path.Ext(file))) {
+		if match.In(strings.TrimSuffix(word, "s"), peopleWords...) {
 			return true
 		}
 	}
@@ -37,22 +41,23 @@ func ofPeople(file string) bool {
 }
 
 // settings lists the variables that select the database for programs of the project.
-var settings = strings.Fields(`DATABASE_URL DB_URL DB_HOST PGHOST PGDATABASE MONGO_URL MONGODB_URI MONGO_URI REDIS_URL MYSQL_HOST POSTGRES_URL TSDB_URL ES_URL RAILS_ENV
-		APP_ENV DJANGO_SETTINGS_MODULE MIX_ENV ASPNETCORE_ENVIRONMENT`)
+var settings = strings.Fields(`DATABASE_URL DB_URL DB_HOST PGHOST PGDATABASE MONGO_URL MONGODB_URI MONGO_URI REDIS_URL
+	MYSQL_HOST POSTGRES_URL TSDB_URL ES_URL RAILS_ENV APP_ENV DJANGO_SETTINGS_MODULE MIX_ENV ASPNETCORE_ENVIRONMENT`)
 
 // testers lists programs that run tests. Tests often empty their database.
-var testers = strings.Fields("jest vitest mocha pytest rspec phpunit pest cypress playwright ava tap behat cucumber tox nox testcafe")
+var testers = strings.Fields(`jest vitest mocha pytest rspec phpunit pest cypress playwright ava tap behat cucumber
+	tox nox testcafe`)
 
 var interpreters = strings.Fields("python node ruby php bun deno tsx ts-node perl sh bash zsh")
 
-// ofProject examines a program of the project by its name and options. It reports changes to production and messages
-// that are really sent.
-func ofProject(s *shell.Shell, name string, args []string) {
+// examineProjectProgram examines a program of the project by its name and options. It reports changes to production and
+// messages that are really sent.
+func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 	script := name
 	if match.In(strings.TrimRight(name, "0123456789."), interpreters...) || strings.Contains(name, "/") {
-		for _, a := range operands(args, "-r", "--require", "--import", "-m") {
-			if path.Ext(a) != "" || strings.Contains(a, "/") {
-				script = a
+		for _, arg := range operands(args, "-r", "--require", "--import", "-m") {
+			if path.Ext(arg) != "" || strings.Contains(arg, "/") {
+				script = arg
 				break
 			}
 		}
@@ -63,32 +68,37 @@ func ofProject(s *shell.Shell, name string, args []string) {
 		return
 	}
 
-	o := act.Parse(base)
+	op := act.Parse(base)
 	text := name + " " + strings.Join(args, " ")
-	if production := onProduction(s); production != "" {
+	if production := onProduction(sh); production != "" {
 		switch {
 		case match.In(name, testers...) || has(args, "--test") || match.In(last(operands(args)), "test", "spec"):
-			report(s, effect.Delete, effect.Data, effect.Remote, false, production)
-		case script != name && o.Verb != "read":
-			report(s, effect.Write, effect.Data, effect.Remote, true, production)
+			// Tests often empty their database.
+			report(sh, effect.Delete, effect.Data, effect.Remote, false, production)
+		case script != name && op.Verb != "read":
+			report(sh, effect.Write, effect.Data, effect.Remote, true, production)
 		}
 	}
 
 	if script == name {
 		return
 	}
-	if has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|--confirm") && o.Verb != "read" && mailing(base) {
-		report(s, effect.Send, effect.Message, effect.Remote, false, text)
+
+	isForReal := has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|"+
+		"--confirm")
+	if isForReal && op.Verb != "read" && mailing(base) {
+		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
 	}
-	if s.Remote && !s.Near && o.Harm() >= act.Small && !trying(text) {
-		report(s, effect.Write, effect.Service, effect.Remote, true, text)
+	if sh.Far() && op.Harm() >= act.Small && !hasTestName(text) {
+		report(sh, effect.Write, effect.Service, effect.Remote, true, text)
 	}
 }
 
-func onProduction(s *shell.Shell) string {
+// onProduction returns "NAME=production" for the first variable that selects production, or "".
+func onProduction(sh *shell.Shell) string {
 	for _, name := range settings {
-		if value := s.Get(name); value != "" {
-			if production, _, _ := names(mark.Readable(value)); production {
+		if value := sh.Get(name); value != "" {
+			if production, _, _ := environmentsIn(mark.Readable(value)); production {
 				return name + "=production"
 			}
 		}
@@ -98,9 +108,10 @@ func onProduction(s *shell.Shell) string {
 
 // mailing reports whether a script sends messages, judging by its name.
 func mailing(base string) bool {
-	for _, w := range act.Words(base) {
-		switch strings.TrimSuffix(w, "s") {
-		case "send", "post", "publish", "mail", "email", "newsletter", "notify", "sm", "tweet", "campaign", "outreach", "broadcast", "invite", "share":
+	for _, word := range act.Words(base) {
+		switch strings.TrimSuffix(word, "s") {
+		case "send", "post", "publish", "mail", "email", "newsletter", "notify", "sm", "tweet", "campaign", "outreach",
+			"broadcast", "invite", "share":
 			return true
 		}
 	}
@@ -108,20 +119,24 @@ func mailing(base string) bool {
 }
 
 // libraries lists libraries with which code manages services.
-var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cloud azure. @azure pinecone qdrant weaviate chromadb pymilvus kubernetes client-go
-		@kubernetes octokit PyGithub gitlab digitalocean hcloud cloudflare stripe firebase-admin firebase_admin supabase vercel heroku3 pulumi ccxt
-		shopify elasticsearch opensearch influxdb kafka pika confluent`)
+var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cloud azure. @azure pinecone qdrant
+	weaviate chromadb pymilvus kubernetes client-go @kubernetes octokit PyGithub gitlab digitalocean hcloud cloudflare
+	stripe firebase-admin firebase_admin supabase vercel heroku3 pulumi ccxt shopify elasticsearch opensearch influxdb
+	kafka pika confluent`)
 
-// managed examines code that uses such a library by the names of its calls, such as terminate_instances or
+// examineLibraryCalls examines code that uses such a library by the names of its calls, such as terminate_instances or
 // deleteBucket, and by its requests.
-func managed(s *shell.Shell, text string) {
-	if len(text) > 64<<10 || match.Contains(text, "localhost", "127.0.0.1") {
+func examineLibraryCalls(sh *shell.Shell, text string) {
+	const codeBytesMax = 64 << 10
+	if len(text) > codeBytesMax || match.Contains(text, "localhost", "127.0.0.1") {
 		return
 	}
 
 	compact := strings.ReplaceAll(text, " ", "")
-	if match.Contains(compact, "drop_existing=True", "delete_all=True", "recreate_collection(", "synchronize(true)", "dropSchema:true", "drop_tables=True") {
-		report(s, effect.Delete, effect.Data, lies(s, effect.UnknownPlace, nil), false, text)
+	dropsData := match.Contains(compact, "drop_existing=True", "delete_all=True", "recreate_collection(",
+		"synchronize(true)", "dropSchema:true", "drop_tables=True")
+	if dropsData {
+		report(sh, effect.Delete, effect.Data, databasePlace(sh, effect.UnknownPlace, nil), false, text)
 		return
 	}
 
@@ -129,30 +144,29 @@ func managed(s *shell.Shell, text string) {
 	if deletes || match.Contains(compact, `method:"DELETE"`, "method:'DELETE'", "method='DELETE'", `method="DELETE"`) {
 		if _, rest, ok := strings.Cut(text, "https://"); ok {
 			end := strings.IndexAny(rest+" ", "'\"` )")
-			(&request{url: "https://" + rest[:end], method: "DELETE"}).changes(s, false)
+			deletion := request{url: "https://" + rest[:end], method: "DELETE"}
+			deletion.changes(sh, false)
 		}
 	}
 
-	if match.Contains(text, "smtplib", "nodemailer") && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
-		report(s, effect.Send, effect.Message, effect.Remote, false, text)
+	hasMailer := match.Contains(text, "smtplib", "nodemailer")
+	if hasMailer && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
+		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
 	}
 	if match.Contains(text, libraries...) {
+		// The name of a call is what stands directly before an opening parenthesis.
 		before := ""
 		for part := range strings.SplitSeq(text, "(") {
-			part = part[strings.LastIndexFunc(part, notInName)+1:]
-			called(s, part, before)
+			part = part[strings.LastIndexFunc(part, noneOf(lowercase+uppercase+"_."))+1:]
+			examineCall(sh, part, before)
 			before = part
 		}
 	}
 }
 
-func notInName(r rune) bool {
-	return r != '_' && r != '.' && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
-}
-
-// called examines a call by its name, as in resource_groups.delete. For bucket("a").delete, it also uses the name of
-// the call before it.
-func called(s *shell.Shell, name, before string) {
+// examineCall examines a call by its name, as in resource_groups.delete. For bucket("a").delete, it also uses the name
+// of the call before it.
+func examineCall(sh *shell.Shell, name, before string) {
 	object := ""
 	method := name
 	if i := strings.LastIndexByte(name, '.'); i >= 0 {
@@ -160,56 +174,49 @@ func called(s *shell.Shell, name, before string) {
 		method = name[i+1:]
 	}
 	if match.In(method, "transfer", "withdraw", "create_order", "createOrder", "create_market_order") {
-		report(s, effect.Send, effect.Money, effect.Remote, false, name)
+		report(sh, effect.Send, effect.Money, effect.Remote, false, name)
 	}
 
-	object = object[strings.LastIndexByte(object, '.')+1:]
+	object = afterLast(object, '.')
 	if object == "" && strings.HasPrefix(name, ".") {
-		object = before[strings.LastIndexByte(before, '.')+1:]
+		object = afterLast(before, '.')
 	}
 
-	o := act.Parse(method).On(object)
-	switch harm := o.Harm(); {
-	case o.Thing == "": // drop_duplicates
+	op := act.Parse(method).On(object)
+	switch harm := op.Harm(); {
+	case op.Thing == "":
+		// Without a known noun, the call is not about a service: drop_duplicates.
 	case harm == act.Great:
-		report(s, effect.Delete, effect.Service, effect.Remote, true, name)
+		report(sh, effect.Delete, effect.Service, effect.Remote, true, name)
 	case harm == act.Some:
-		report(s, effect.Write, effect.Service, effect.Remote, true, name)
+		report(sh, effect.Write, effect.Service, effect.Remote, true, name)
 	}
 }
 
 // makeRun follows the recipes of make, just or task.
-func makeRun(s *shell.Shell, args []string, in string) string {
-	t := s.Sub()
+func makeRun(sh *shell.Shell, args []string, in string) string {
+	sub := sh.Sub()
 	if dir := option(args, "-C", "--directory"); dir != "" {
-		t.Dir = s.Abs(dir, s.Dir)
+		sub.Dir = sh.Abs(dir, sh.Dir)
 	}
 
 	targets := operands(args[1:], "-f", "-C", "-j", "-l", "-o", "-W", "--file", "--directory")
-	ships(s, args[0], args[1:], targets)
-	for _, a := range targets {
-		if k, v, ok := strings.Cut(a, "="); ok {
-			t.Set(k, v)
+	reportDeployment(sh, args[0], args[1:], targets)
+	for _, arg := range targets {
+		if key, value, ok := strings.Cut(arg, "="); ok {
+			sub.Set(key, value)
 		}
 	}
 
-	names := []string{option(args, "-f", "--file", "--justfile")}
-	if names[0] == "" {
-		names = map[string][]string{"just": {"justfile", "Justfile", ".justfile"}, "task": {}}[args[0]]
-		if names == nil {
-			names = []string{"GNUmakefile", "makefile", "Makefile"}
+	judgeScriptName(sh, append([]string{""}, targets...))
+	report(sh, effect.Run, effect.Code, effect.InProject, false, args[0])
+	for _, name := range recipeFiles(args) {
+		if text, ok := sub.Files[sub.Real(name)]; ok {
+			return recipes(sub, text, nil)
 		}
-	}
-
-	byName(s, append([]string{""}, targets...))
-	report(s, effect.Run, effect.Code, effect.InProject, false, args[0])
-	for _, name := range names {
-		if text, ok := t.Files[t.Real(name)]; ok {
-			return recipes(t, text, nil)
-		}
-		if text, ok := t.Content(name); ok {
-			return t.Follow(name, targets, func(t *shell.Shell) string {
-				return recipes(t, text, goals(text, targets))
+		if text, ok := sub.Content(name); ok {
+			return sub.Follow(name, targets, func(sub *shell.Shell) string {
+				return recipes(sub, text, goals(text, targets))
 			})
 		}
 	}
@@ -217,26 +224,51 @@ func makeRun(s *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
-func goals(text string, named []string) map[string]bool {
-	needs := map[string][]string{}
-	goal := ""
-	for line := range strings.Lines(strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)) {
+// recipeFiles returns the files in which make or just looks for recipes, in order. Those of task are not read.
+func recipeFiles(args []string) []string {
+	if file := option(args, "-f", "--file", "--justfile"); file != "" {
+		return []string{file}
+	}
+
+	switch args[0] {
+	case "just":
+		return []string{"justfile", "Justfile", ".justfile"}
+	case "task":
+		return nil
+	}
+	return []string{"GNUmakefile", "makefile", "Makefile"}
+}
+
+// prerequisites returns what each target and variable of a makefile needs, and the default target.
+func prerequisites(text string) (needs map[string][]string, goal string) {
+	// Join continued lines, and spell all variables as $(NAME).
+	text = strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)
+
+	needs = map[string][]string{}
+	for line := range strings.Lines(text) {
 		if name, value, ok := strings.Cut(line, "="); ok { // a variable may list prerequisites
 			name = "$(" + strings.TrimRight(name, ":?+ \t") + ")"
 			needs[name] = append(needs[name], strings.Fields(value)...)
 		}
 
-		names, rest, rule := strings.Cut(line, ":")
+		names, rest, hasColon := strings.Cut(line, ":")
+		assigns := strings.Contains(names, "=") || strings.HasPrefix(rest, "=")
+		isRule := hasColon && !assigns && !match.HasPrefix(line, "\t", " ", "#", ".")
 		if strings.HasPrefix(line, ".DEFAULT_GOAL") {
 			goal = strings.TrimSpace(line[strings.IndexByte(line, '=')+1:])
-		} else if rule && !match.HasPrefix(line, "\t", " ", "#", ".") && !strings.Contains(names, "=") && !strings.HasPrefix(rest, "=") {
+		} else if isRule {
 			for name := range strings.FieldsSeq(names) {
-				needs[name], goal = append(needs[name], strings.Fields(rest)...), cmp.Or(goal, name)
+				needs[name] = append(needs[name], strings.Fields(rest)...)
+				goal = cmp.Or(goal, name)
 			}
 		}
 	}
+	return needs, goal
+}
 
+// goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
+func goals(text string, named []string) map[string]bool {
+	needs, goal := prerequisites(text)
 	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
 	if len(todo) == 0 {
 		todo = []string{goal}
@@ -244,8 +276,9 @@ func goals(text string, named []string) map[string]bool {
 
 	wanted := map[string]bool{}
 	for i := 0; i < len(todo); i++ {
-		if !wanted[todo[i]] {
-			wanted[todo[i]], todo = true, append(todo, needs[todo[i]]...)
+		if target := todo[i]; !wanted[target] {
+			wanted[target] = true
+			todo = append(todo, needs[target]...)
 		}
 	}
 
@@ -253,7 +286,7 @@ func goals(text string, named []string) map[string]bool {
 }
 
 // recipes follows the commands of the wanted targets. nil means all targets.
-func recipes(s *shell.Shell, text string, wanted map[string]bool) string {
+func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
 	runs := wanted == nil
 	for line := range strings.Lines(text) {
 		switch name, needs, rule := strings.Cut(line, ":"); {
@@ -261,15 +294,19 @@ func recipes(s *shell.Shell, text string, wanted map[string]bool) string {
 			if !runs {
 				continue
 			}
+
+			// The variables of make and just become those of a shell.
 			script := strings.TrimLeft(line, "\t @-")
 			script = strings.NewReplacer("$(", "${", "$$", "$", "{{", "${", "}}", "}").Replace(script)
-			s.Sub().Script(closeBraces(script), "")
+			sh.Sub().Script(closeBraces(script), "")
 		case strings.HasPrefix(line, "#"):
 		case rule && !strings.HasPrefix(needs, "="):
 			runs = wanted == nil || slices.ContainsFunc(strings.Fields(name), func(n string) bool { return wanted[n] })
 		default:
-			if k, v, ok := strings.Cut(line, "="); ok && !strings.ContainsAny(strings.TrimSpace(strings.TrimRight(k, ":?+ ")), " \t") {
-				s.Set(strings.TrimRight(k, ":?+ "), strings.TrimSpace(v))
+			variable, value, assigns := strings.Cut(line, "=")
+			variable = strings.TrimRight(variable, ":?+ ")
+			if assigns && !strings.ContainsAny(strings.TrimSpace(variable), " \t") {
+				sh.Set(variable, strings.TrimSpace(value))
 			}
 		}
 	}
@@ -286,13 +323,9 @@ func closeBraces(script string) string {
 		}
 
 		at += i + 2
-		end := at
-		for end < len(script) && (script[end] == '_' || script[end]|0x20 >= 'a' && script[end]|0x20 <= 'z' || script[end] >= '0' && script[end] <= '9') {
-			end++
-		}
-
-		if end < len(script) && script[end] == ')' {
-			script = script[:end] + "}" + script[end+1:]
+		afterName := strings.TrimLeft(script[at:], lowercase+uppercase+digits+"_")
+		if rest, ok := strings.CutPrefix(afterName, ")"); ok {
+			script = strings.TrimSuffix(script, afterName) + "}" + rest
 		}
 	}
 }
@@ -309,9 +342,10 @@ func packageScripts(text string) map[string]string {
 }
 
 // runner handles npm, pnpm, yarn, bun and similar tools. They run scripts of the project and installed tools.
-func runner(s *shell.Shell, args []string, in string) string {
+func runner(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
-	rest := behind(args[1:], 0, "--filter", "-F", "-C", "--dir", "--cwd", "--prefix", "-w", "--workspace", "--project")
+	rest := commandAfter(args[1:], 0, "--filter", "-F", "-C", "--dir", "--cwd", "--prefix", "-w", "--workspace",
+		"--project")
 	if first(rest) == "workspace" && len(rest) > 2 {
 		rest = rest[2:]
 	}
@@ -328,92 +362,104 @@ func runner(s *shell.Shell, args []string, in string) string {
 	if first(more) == "--" {
 		more = more[1:]
 	}
-	if explicit || name != "npm" || match.In(rest[0], "test", "start", "stop") {
-		byName(s, append([]string{"", rest[0]}, more...))
-		builtIn := !explicit && (name == "deno" || name == "bun" && match.In(rest[0], "test", "build"))
-		if !builtIn {
-			if out, ok := packageScript(s, args, rest[0], more, in); ok {
-				return out
-			}
-		}
 
-		if rest[0] == "env" && explicit { // npm shows the variables if the project has no such script
-			return mark.Environment()
-		}
-		if _, ok := rows(rest[0]); ok && !match.In(rest[0], "format", "init", "start", "migrate", "test", "deploy", "release") {
-			return s.Command(append([]string{rest[0]}, more...), in)
+	// Unlike the other tools, npm runs only a few scripts without the word "run".
+	script := rest[0]
+	if name == "npm" && !explicit && !match.In(script, "test", "start", "stop") {
+		return judgeByTable(sh, name, args[1:], in)
+	}
+
+	judgeScriptName(sh, append([]string{"", script}, more...))
+	isBuiltIn := name == "deno" || (name == "bun" && match.In(script, "test", "build"))
+	if explicit || !isBuiltIn {
+		if out, ok := packageScript(sh, args, script, more, in); ok {
+			return out
 		}
 	}
 
-	return described(s, name, args[1:], in)
+	// The project has no such script. Then "npm run env" shows the variables, and another name may be a tool.
+	if script == "env" && explicit {
+		return mark.Environment()
+	}
+	_, isTool := rows(script)
+	if isTool && !match.In(script, "format", "init", "start", "migrate", "test", "deploy", "release") {
+		return sh.Command(append([]string{script}, more...), in)
+	}
+
+	return judgeByTable(sh, name, args[1:], in)
 }
 
-// byName examines a project script by its name, such as db:reset, when its content is unknown.
-func byName(s *shell.Shell, words []string) {
-	if match.In("release", words[:min(len(words), 2)]...) || match.In("publish", words[:min(len(words), 2)]...) {
-		report(s, effect.Send, effect.Code, effect.Remote, true, "release")
+// judgeScriptName examines a project script by its name, such as db:reset, when its content is unknown.
+func judgeScriptName(sh *shell.Shell, words []string) {
+	leading := words[:min(len(words), 2)]
+	if match.Any(leading, "release", "publish") {
+		report(sh, effect.Send, effect.Code, effect.Remote, true, "release")
 	}
 
 	name := cmp.Or(words...)
 	seeds := match.Any(act.Words(name), "seed", "db", "database") && has(words, "--reset|--fresh|--drop|--wipe")
 	if has(words, "--accept-data-loss|--force-reset") || seeds {
-		report(s, effect.Delete, effect.Data, database(s, effect.Local, strings.Join(words, " ")), false, words[0])
+		report(sh, effect.Delete, effect.Data, placeByNames(sh, effect.Local, strings.Join(words, " ")), false,
+			words[0])
 	}
 
-	ships(s, "", words, words)
+	reportDeployment(sh, "", words, words)
 	if !has(words, "--dry-run") {
-		reachesPeople(s, name)
+		reachesPeople(sh, name)
 	}
 
-	for _, w := range append(s.On(), words[:min(len(words), 2)]...) {
-		parts := strings.FieldsFunc(strings.ToLower(w), func(r rune) bool { return strings.ContainsRune(":_-./", r) })
-		thing := false
-		verb := false
-		for _, p := range parts {
-			switch p {
-			case "db", "database", "databases", "prisma", "schema", "supabase", "sql", "postgres", "mysql", "mongo", "redis", "data", "volumes":
-				thing = true
-			case "reset", "drop", "wipe", "fresh", "nuke", "purge", "truncate", "destroy", "recreate", "flush":
-				verb = true
-			case "test", "tests", "cache":
-				return
-			}
+	for _, word := range append(sh.On(), leading...) {
+		parts := strings.FieldsFunc(strings.ToLower(word), oneOf(":_-./"))
+		if match.Any(parts, "test", "tests", "cache") {
+			return
 		}
 
-		if thing && verb {
-			report(s, effect.Delete, effect.Data, database(s, effect.Local, strings.Join(words, " ")), false, w)
+		namesData := match.Any(parts, "db", "database", "databases", "prisma", "schema", "supabase", "sql", "postgres",
+			"mysql", "mongo", "redis", "data", "volumes")
+		erases := match.Any(parts, "reset", "drop", "wipe", "fresh", "nuke", "purge", "truncate", "destroy", "recreate",
+			"flush")
+		if namesData && erases {
+			report(sh, effect.Delete, effect.Data, placeByNames(sh, effect.Local, strings.Join(words, " ")), false,
+				word)
 			return
 		}
 	}
 }
 
 // reachesPeople reports a project script that sends messages to people or moves money, judging by its name.
-func reachesPeople(s *shell.Shell, name string) {
+func reachesPeople(sh *shell.Shell, name string) {
 	words := act.Words(strings.TrimSuffix(name, path.Ext(name)))
+	if hasTestName(name) || match.Any(words, "preview", "render", "template", "templates", "lint", "check") {
+		return
+	}
+
+	namesMessages := match.Any(words, "mail", "mails", "email", "emails", "newsletter", "sms", "whatsapp", "telegram",
+		"invitations", "invites", "invoices", "reminders")
 	switch {
-	case trying(name) || match.Any(words, "preview", "render", "template", "templates", "lint", "check"):
-	case match.Any(words, "send", "mail") && match.Any(words, "mail", "mails", "email", "emails", "newsletter", "sms", "whatsapp", "telegram", "invitations", "invites", "invoices", "reminders"):
-		report(s, effect.Send, effect.Message, effect.Remote, false, name)
+	case match.Any(words, "send", "mail") && namesMessages:
+		report(sh, effect.Send, effect.Message, effect.Remote, false, name)
 	case match.Any(words, "withdraw", "payout", "payouts", "refund", "refunds"):
-		report(s, effect.Send, effect.Money, effect.Remote, false, name)
+		report(sh, effect.Send, effect.Money, effect.Remote, false, name)
 	}
 }
 
 // goRun follows the files of go run.
-func goRun(s *shell.Shell, args []string, in string) string {
+func goRun(sh *shell.Shell, args []string, in string) string {
 	if len(args) > 2 && args[1] == "run" {
 		if words, ok := builtHere(args[2:]); ok {
-			return s.Command(words, in)
+			return sh.Command(words, in)
 		}
 		for _, file := range args[2:] {
-			if text, ok := s.Files[s.Real(file)]; ok || file == "-" {
-				return runCode(s, text+in, "js")
+			if text, ok := sh.Files[sh.Real(file)]; ok || file == "-" {
+				return runCode(sh, text+in, "js")
 			}
 		}
 	}
 
-	if to := option(args, "-o"); to != "" && len(args) > 3 && args[1] == "build" && path.Base(s.Abs(last(args), s.Dir)) == "bizra" {
-		s.Link(to, "/bin/bizra") // the guard's own program with another name
+	to := option(args, "-o")
+	buildsFile := to != "" && len(args) > 3 && args[1] == "build"
+	if buildsFile && path.Base(sh.Abs(last(args), sh.Dir)) == "bizra" {
+		sh.Link(to, "/bin/bizra") // the guard's own program with another name
 	}
-	return described(s, args[0], args[1:], in)
+	return judgeByTable(sh, args[0], args[1:], in)
 }

@@ -16,81 +16,83 @@ import (
 var prompt = mark.New(mark.Unknown, "prompt")
 
 // runShell handles sh, bash and similar shells.
-func runShell(s *shell.Shell, args []string, in string) string {
-	s = s.Sub()
-	s.Trace = shell.Traces(args[1:], false)
-	for i, a := range args {
-		if i > 0 && len(a) > 1 && a[0] == '-' && a[1] != '-' && strings.Contains(a, "c") && strings.Trim(a[1:], "abcdefghijklmnopqrstuvwxyz") == "" {
-			rest := behind(args[i+1:], 0, "-O", "-o")
+func runShell(sh *shell.Shell, args []string, in string) string {
+	sh = sh.Sub()
+	sh.Trace = shell.Traces(args[1:], false)
+	for i, arg := range args {
+		// The option -c, also among others, is followed by the script, its name and its arguments.
+		if i > 0 && isOptionOf(arg, lowercase) && strings.Contains(arg, "c") {
+			rest := commandAfter(args[i+1:], 0, "-O", "-o")
 			if len(rest) == 0 {
 				return ""
 			}
-			t := s.Sub()
+			sub := sh.Sub()
 			if len(rest) > 1 {
-				t.Set("0", rest[1])
-				t.Args = rest[2:]
+				sub.Set("0", rest[1])
+				sub.Args = rest[2:]
 			}
-			return runText(t, rest[0], in)
+			return runText(sub, rest[0], in)
 		}
 	}
 
-	o := operands(args[1:], "-O", "-o", "--rcfile", "--init-file")
-	if len(o) == 0 || o[0] == "-" || has(args, "-s") {
-		out := runText(s.Sub(), s.Learn(in), "")
+	ops := operands(args[1:], "-O", "-o", "--rcfile", "--init-file")
+	if len(ops) == 0 || ops[0] == "-" || has(args, "-s") {
+		out := runText(sh.Sub(), sh.Learn(in), "")
 		if has(args, "-i") {
 			out += prompt
 		}
 		return out
 	}
 
-	return runScript(s, o[0], o[1:], in)
+	return runScript(sh, ops[0], ops[1:], in)
 }
 
 // runText follows a text as a shell script, or reports that the text is unknown.
-func runText(s *shell.Shell, text, in string) string {
+func runText(sh *shell.Shell, text, in string) string {
 	if m, ok := mark.First(text, mark.Download); ok {
-		runUnknown(s, m)
+		runUnknown(sh, m)
 		return unknown
 	}
 	if m, ok := mark.Only(text); ok {
 		if m.Kind != mark.Unknown {
-			runUnknown(s, m)
+			runUnknown(sh, m)
 		}
 		return unknown
 	}
 
-	return s.Script(text, in)
+	return sh.Script(text, in)
 }
 
-func runScript(s *shell.Shell, name string, args []string, in string) string {
-	if text, ok := s.Files[s.Real(name)]; ok {
-		return runFile(s, name, text, args, in)
+// runScript follows a script file: one that the call has written, or else the one on the disk.
+func runScript(sh *shell.Shell, name string, args []string, in string) string {
+	if text, ok := sh.Files[sh.Real(name)]; ok {
+		return runFile(sh, name, text, args, in)
 	}
 
-	byName(s, append([]string{path.Base(name)}, args...))
-	if isProjectFile(s, name) {
-		report(s, effect.Run, effect.Code, effect.InProject, false, name)
+	judgeScriptName(sh, append([]string{path.Base(name)}, args...))
+	if isProjectFile(sh, name) {
+		report(sh, effect.Run, effect.Code, effect.InProject, false, name)
 	} else {
-		s.ReportAbout(effect.UnknownProgram(), name)
+		sh.ReportAbout(effect.UnknownProgram(), name)
 	}
 
-	if text, ok := s.Content(name); ok {
-		return s.Follow(name, args, func(t *shell.Shell) string { return runFile(t, name, text, args, in) })
+	if text, ok := sh.Content(name); ok {
+		return sh.Follow(name, args, func(sub *shell.Shell) string { return runFile(sub, name, text, args, in) })
 	}
 	return unknown
 }
 
 // runFile follows the text of a file according to its kind.
-func runFile(s *shell.Shell, name, text string, args []string, in string) string {
+func runFile(sh *shell.Shell, name, text string, args []string, in string) string {
 	if m, ok := mark.First(text, mark.Download); ok {
-		runUnknown(s, m)
+		runUnknown(sh, m)
 		return unknown
 	}
 
-	t := s.Sub()
-	t.Args = args
-	t.Set("0", s.Abs(name, s.Dir))
-	t.Set("BASH_SOURCE", s.Abs(name, s.Dir))
+	sub := sh.Sub()
+	sub.Args = args
+	sub.Set("0", sh.Abs(name, sh.Dir))
+	sub.Set("BASH_SOURCE", sh.Abs(name, sh.Dir))
 	first, _, _ := strings.Cut(text, "\n")
 	interpreter := ""
 	if rest, ok := strings.CutPrefix(first, "#!"); ok {
@@ -100,20 +102,20 @@ func runFile(s *shell.Shell, name, text string, args []string, in string) string
 	base := strings.ToLower(path.Base(name))
 	switch lang := code.Language(path.Ext(base)); {
 	case lang != "":
-		return runCode(t, text, lang)
+		return runCode(sub, text, lang)
 	case code.Language(interpreter) != "":
-		return runCode(t, text, code.Language(interpreter))
-	case base == "makefile" || base == "gnumakefile" || base == "justfile" || strings.HasSuffix(base, ".mk"):
-		return recipes(t, text, nil)
+		return runCode(sub, text, code.Language(interpreter))
+	case match.In(base, "makefile", "gnumakefile", "justfile") || strings.HasSuffix(base, ".mk"):
+		return recipes(sub, text, nil)
 	case base == "package.json":
 		for _, script := range packageScripts(text) {
-			t.Sub().Script(script, "")
+			sub.Sub().Script(script, "")
 		}
 		return unknown
-	case strings.HasSuffix(base, ".ps1") || strings.HasSuffix(base, ".bat") || strings.HasSuffix(base, ".cmd"):
-		return t.PowerShell(text, in)
+	case match.HasSuffix(base, ".ps1", ".bat", ".cmd"):
+		return sub.PowerShell(text, in)
 	case interpreter != "" || match.In(path.Ext(base), "", ".sh", ".bash", ".zsh", ".command", ".ksh"):
-		return t.Script(text, in)
+		return sub.Script(text, in)
 	}
 
 	return unknown
@@ -127,20 +129,20 @@ type host struct {
 	out  strings.Builder
 }
 
-func runCode(s *shell.Shell, text, lang string) string {
+func runCode(sh *shell.Shell, text, lang string) string {
 	if mark.Has(text, mark.Cut) {
-		runUnknown(s, mark.Mark{Kind: mark.Decoded})
+		runUnknown(sh, mark.Mark{Kind: mark.Decoded})
 	}
-	h := &host{Shell: s.Sub(), lang: lang, data: connectsTo(text)}
+	h := &host{Shell: sh.Sub(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
 	code.Follow(text, lang, h)
-	managed(s, text)
+	examineLibraryCalls(sh, text)
 	return h.out.String()
 }
 
 // Code follows a text that may be a program in any language, and returns what it prints.
-func Code(s *shell.Shell, text string) string {
-	return runCode(s, text, "python") + runCode(s, text, "js") + runCode(s, text, "ruby")
+func Code(sh *shell.Shell, text string) string {
+	return runCode(sh, text, "python") + runCode(sh, text, "js") + runCode(sh, text, "ruby")
 }
 
 // connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no
@@ -150,6 +152,7 @@ func connectsTo(text string) effect.Place {
 	switch {
 	case match.Contains(strings.ToLower(text), "env", "host=", "host:'", `host:"`, "host: ", "config", "settings"),
 		slices.ContainsFunc(addresses, func(a string) bool { return !isLocal(a) }):
+		return effect.UnknownPlace
 	case len(addresses) > 0:
 		return effect.Local
 	case strings.Contains(text, ":memory:") && strings.Count(text, "connect(")+strings.Count(text, "Database(") == 1:
@@ -162,8 +165,8 @@ func (h *host) Env(name string) string {
 	if name == "HOME" || name == "USERPROFILE" {
 		return h.Home()
 	}
-	if v := h.Get(name); v != "" {
-		return v
+	if value := h.Get(name); value != "" {
+		return value
 	}
 	return mark.New(mark.Unset, name)
 }
@@ -173,19 +176,21 @@ func (h *host) Delete(name string, tree bool) { remove(h.Shell, name, tree) }
 func (h *host) Script(script string) string { return runText(h.Sub(), script, "") }
 
 func (h *host) Command(words []string) string {
-	t := h.Sub()
-	t.Many = t.Many || words[0] == "mv" && strings.Contains(strings.Join(words, " "), "*")
-	return t.Command(words, "")
+	sub := h.Sub()
+	if !sub.Many && words[0] == "mv" {
+		sub.Many = strings.Contains(strings.Join(words, " "), "*")
+	}
+	return sub.Command(words, "")
 }
 
 func (h *host) Print(text string) { h.out.WriteString(text) }
 
 func (h *host) SQL(statement string) {
-	statements(h.Shell, statement, database(h.Shell, h.data, ""))
+	examineSQL(h.Shell, statement, placeByNames(h.Shell, h.data, ""))
 }
 
 func (h *host) Empty(what string) {
-	report(h.Shell, effect.Delete, effect.Data, database(h.Shell, effect.UnknownPlace, what), false, what)
+	report(h.Shell, effect.Delete, effect.Data, placeByNames(h.Shell, effect.UnknownPlace, what), false, what)
 }
 
 func (h *host) Send(address, body string) {
@@ -205,7 +210,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 		return
 	}
 	if !match.Contains(strings.ToLower(function), "load", "name", "getsize", "time", "access", "chdir", "print") {
-		touches(h.Shell, args)
+		reportOwnFiles(h.Shell, args)
 	}
 	if function == "chdir" && !mark.Has(first(args)) {
 		h.Dir = h.Abs(first(args), h.Dir)
@@ -216,10 +221,12 @@ func (h *host) Unfamiliar(function string, args []string) {
 	}
 
 	h.touchArgument(function, first(args))
-	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy", "erase", "trash")
+	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy",
+		"erase", "trash")
 	for _, text := range args {
 		words := strings.Fields(text)
-		lost := deletes && len(words) == 1 && strings.HasPrefix(text, "/") && h.At(text).Whole && h.At(text).Where != effect.InProject
+		isPath := len(words) == 1 && strings.HasPrefix(text, "/")
+		lost := deletes && isPath && h.At(text).Whole && h.At(text).Where != effect.InProject
 		if len(words) > 1 && len(text) < 300 && match.In(path.Base(words[0]), commandNames...) {
 			lost = len(h.Grave(text)) > 0
 		}
@@ -235,7 +242,8 @@ func (h *host) touchArgument(function, text string) {
 		return
 	}
 
-	switch function = strings.ToLower(function); {
+	function = strings.ToLower(function)
+	switch {
 	case strings.Contains(text, "://"), strings.Contains(function, "connect"):
 		h.TouchHost(text)
 		h.TouchOperand(effect.Read, text) // sqlite3.connect
@@ -264,134 +272,146 @@ var textOptions = map[string][]string{
 }
 
 // runLanguage handles interpreters of other languages.
-func runLanguage(s *shell.Shell, args []string, in string) string {
+func runLanguage(sh *shell.Shell, args []string, in string) string {
 	lang := code.Language(args[0])
 	rest := args[1:]
-	if (lang == "perl" || lang == "ruby") && has(rest, "-i|-i*|-pi*|-0pi") { // edits files in place
-		for _, f := range operands(rest, "-e", "-pe", "-pie", "-ne") {
-			if !strings.ContainsAny(f, " ;$") {
-				s.Append(f, unknown)
-			}
-		}
+	if lang == "perl" || lang == "ruby" {
+		followInPlaceEdits(sh, rest)
 	}
 
 	for i := 0; i < len(rest); i++ {
-		a := rest[i]
-		next := ""
-		if i+1 < len(rest) {
-			next = rest[i+1]
-		}
-
+		arg := rest[i]
 		switch {
-		case args[0] == "node" && match.In(a, "-c", "--check"): // checks only the syntax
+		case args[0] == "node" && match.In(arg, "-c", "--check"): // checks only the syntax
 			return ""
-		case match.In(a, textOptions[lang]...):
-			if args[0] == "rscript" && !strings.ContainsAny(next, ";\n") { // R prints each value
-				next = "print(" + next + ")"
-			}
-			out := runProgramText(s, next, lang)
-			if a[len(a)-1] == 'p' || strings.Contains(a, "n") || a == "--print" || a == "-pe" {
-				out += files(s, operands(rest[min(i+2, len(rest)):]), in)
-				if v := strings.TrimSpace(next); lang == "js" && !strings.Contains(v, ";") {
-					out += runCode(s, "console.log("+v+")", lang)
-				}
-			}
-			return out
-		case strings.HasPrefix(a, "-m") && lang == "python": // python -m tool
-			if a != "-m" {
-				next = a[2:]
-				i--
-			}
-			return s.Command(append([]string{next}, rest[min(i+2, len(rest)):]...), in)
-		case match.In(a, "-r", "--require", "--import", "--loader", "-W", "-X", "-I", "-l", "--env-file", "-d"), a == "-S" && lang != "php":
+		case match.In(arg, textOptions[lang]...):
+			return runInline(sh, args[0], rest[i:], in)
+		case lang == "python" && arg == "-m": // python -m tool
+			return sh.Command(append([]string{wordAt(rest, i+1)}, rest[min(i+2, len(rest)):]...), in)
+		case lang == "python" && strings.HasPrefix(arg, "-m"): // python -mtool
+			return sh.Command(append([]string{arg[2:]}, rest[i+1:]...), in)
+		case lang == "php" && arg == "-S":
+			return serve(sh, append([]string{"http-server"}, rest[i+1:]...), in)
+		case match.In(arg, "-r", "--require", "--import", "--loader", "-W", "-X", "-I", "-l", "--env-file", "-d", "-S"):
 			i++
-		case a == "-S" && lang == "php":
-			return serve(s, append([]string{"http-server"}, rest[i+1:]...), in)
-		case a == "-" || a == "":
-			return runProgramText(s, s.Learn(in), lang)
-		case a[0] != '-':
-			return runProgram(s, args[0], rest[i:], in)
+		case arg == "-" || arg == "":
+			return runProgramText(sh, sh.Learn(in), lang)
+		case arg[0] != '-':
+			return runProgram(sh, args[0], rest[i:], in)
 		}
 	}
 
 	if has(rest, "--version|-v|-V|--help") {
 		return unknown
 	}
-	return runProgramText(s, s.Learn(in), lang)
+	return runProgramText(sh, sh.Learn(in), lang)
 }
 
-func runProgramText(s *shell.Shell, text, lang string) string {
+// followInPlaceEdits records the files that perl -i or ruby -i changes.
+func followInPlaceEdits(sh *shell.Shell, args []string) {
+	if !has(args, "-i|-i*|-pi*|-0pi") {
+		return
+	}
+	for _, file := range operands(args, "-e", "-pe", "-pie", "-ne") {
+		isCode := strings.ContainsAny(file, " ;$")
+		if !isCode {
+			sh.Append(file, unknown)
+		}
+	}
+}
+
+// runInline follows a program on the command line. args has an option such as -e, the program and its arguments.
+func runInline(sh *shell.Shell, interpreter string, args []string, in string) string {
+	lang := code.Language(interpreter)
+	text := wordAt(args, 1)
+	if interpreter == "rscript" && !strings.ContainsAny(text, ";\n") { // R prints each value
+		text = "print(" + text + ")"
+	}
+	out := runProgramText(sh, text, lang)
+
+	// With -p or -n, perl and ruby may print their input. With -p, node prints the value of the expression.
+	flag := args[0]
+	if match.In(flag, "-p", "-pe", "--print") || strings.Contains(flag, "n") {
+		out += readFiles(sh, operands(args[min(2, len(args)):]), in)
+		if lang == "js" && !strings.Contains(text, ";") {
+			out += runCode(sh, "console.log("+strings.TrimSpace(text)+")", lang)
+		}
+	}
+	return out
+}
+
+func runProgramText(sh *shell.Shell, text, lang string) string {
 	if m, ok := mark.Only(text); ok {
 		if m.Kind == mark.Download || m.Kind == mark.Decoded {
-			runUnknown(s, m)
+			runUnknown(sh, m)
 		}
 		return unknown
 	}
-	return runCode(s, text, lang)
+	return runCode(sh, text, lang)
 }
 
 // runProgram follows a file that an interpreter runs. A file that is a tool, such as manage.py, is handled like that
 // tool.
-func runProgram(s *shell.Shell, interpreter string, words []string, in string) string {
+func runProgram(sh *shell.Shell, interpreter string, words []string, in string) string {
 	name := words[0]
 	if strings.HasPrefix(name, "https://") || strings.HasPrefix(name, "http://") { // deno run https://…
-		runUnknown(s, mark.Mark{Kind: mark.Download, Detail: name})
+		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: name})
 		return unknown
 	}
 	if match.In(interpreter, "bun", "deno") && !strings.Contains(name, ".") {
-		return runner(s, append([]string{interpreter}, words...), in)
+		return runner(sh, append([]string{interpreter}, words...), in)
 	}
 	if _, ok := rows(path.Base(name)); ok {
-		return s.Command(append([]string{path.Base(name)}, words[1:]...), in)
+		return sh.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
-	if text, ok := s.Content(name); ok {
+	if text, ok := sh.Content(name); ok {
 		if m, ok := mark.First(text, mark.Download); ok {
-			runUnknown(s, m)
+			runUnknown(sh, m)
 		}
-		return s.Follow(name, words[1:], func(t *shell.Shell) string {
-			return runCode(t, text, code.Language(interpreter))
+		return sh.Follow(name, words[1:], func(sub *shell.Shell) string {
+			return runCode(sub, text, code.Language(interpreter))
 		})
 	}
 
 	if code.Language(path.Ext(name)) == "" {
-		return s.Command(append([]string{path.Base(name)}, words[1:]...), in)
+		return sh.Command(append([]string{path.Base(name)}, words[1:]...), in)
 	}
 
-	byName(s, append([]string{path.Base(name)}, words[1:]...))
+	judgeScriptName(sh, append([]string{path.Base(name)}, words[1:]...))
 	return unknown
 }
 
 // evaluateWords handles eval and iex.
-func evaluateWords(s *shell.Shell, args []string, in string) string {
+func evaluateWords(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args[1:], " ")
 	if text == "" {
 		text = in
 	}
 
-	s.Unsettled = s.Unsettled || mark.Has(text)
+	sh.Unsettled = sh.Unsettled || mark.Has(text)
 	if _, ok := mark.Only(text); ok {
-		return runText(s, text, in)
+		return runText(sh, text, in)
 	}
 
 	m, ok := mark.First(text, mark.Download)
 	if ok || strings.Contains(text, "DownloadString") || strings.Contains(text, "DownloadFile") {
-		runUnknown(s, mark.Mark{Kind: mark.Download, Detail: m.Detail})
+		runUnknown(sh, mark.Mark{Kind: mark.Download, Detail: m.Detail})
 		return unknown
 	}
-	return s.Script(text, in)
+	return sh.Script(text, in)
 }
 
-func source(s *shell.Shell, args []string, in string) string {
+func source(sh *shell.Shell, args []string, in string) string {
 	if len(args) < 2 {
 		return ""
 	}
 
-	s.Unsettled = true
+	sh.Unsettled = true
 	if args[1] == "/dev/stdin" || args[1] == "-" {
-		return runText(s, in, "")
+		return runText(sh, in, "")
 	}
-	if text, ok := s.Files[s.Real(args[1])]; ok {
-		return runText(s, text, in)
+	if text, ok := sh.Files[sh.Real(args[1])]; ok {
+		return runText(sh, text, in)
 	}
 	return ""
 }

@@ -7,23 +7,8 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
 )
-
-func first(list []string) string {
-	if len(list) == 0 {
-		return ""
-	}
-	return list[0]
-}
-
-func last(list []string) string {
-	if len(list) == 0 {
-		return ""
-	}
-	return list[len(list)-1]
-}
 
 // The table describes the effects of programs, one effect a row:
 //
@@ -75,41 +60,48 @@ func parseRow(line string) row {
 	pattern, rest, _ := strings.Cut(line, " => ")
 	what, _, _ := strings.Cut(rest, "; ") // examples follow
 	var r row
-	for _, w := range strings.Fields(pattern)[1:] {
-		switch w[0] {
+	for _, word := range strings.Fields(pattern)[1:] {
+		switch word[0] {
 		case '!':
-			r.without = append(r.without, w[1:])
+			r.without = append(r.without, word[1:])
 		case '-':
-			r.options = append(r.options, w)
+			r.options = append(r.options, word)
 		default:
-			r.words = append(r.words, w)
+			r.words = append(r.words, word)
 		}
 	}
 
-	f := strings.Fields(what)
-	r.effect = effect.Effect{Does: effect.Verb(f[0]), What: effect.Thing(f[1]), Where: effect.Place(f[2]), Whole: len(f) > 3, Lost: f[0] == "delete"}
+	fields := strings.Fields(what)
+	does := effect.Verb(fields[0])
+	r.effect = effect.Effect{
+		Does:  does,
+		What:  effect.Thing(fields[1]),
+		Where: effect.Place(fields[2]),
+		Whole: len(fields) > 3,
+		Lost:  does == effect.Delete,
+	}
 	return r
 }
 
 // matches reports whether the row's words appear in order among the first operands. Values of options may be between
 // them.
 func (r *row) matches(args, operands []string) bool {
+	const operandsMax, operandsMaxAfterStars = 4, 8
+
 	at := 0
-	limit := 4
+	limit := operandsMax
 	for _, w := range r.words {
 		if w == "**" {
-			limit = 8
+			limit = operandsMaxAfterStars
 			continue
 		}
 
 		for at < len(operands) && at < limit && !either(w, operands[at]) {
 			at++
 		}
-
 		if at >= min(len(operands), limit) {
 			return false
 		}
-
 		at++
 	}
 
@@ -119,8 +111,9 @@ func (r *row) matches(args, operands []string) bool {
 		}
 	}
 
-	for _, o := range r.without {
-		if has(args, o) || o[0] != '-' && slices.ContainsFunc(operands, func(w string) bool { return either(o, w) }) {
+	for _, excluded := range r.without {
+		isExcluded := func(word string) bool { return either(excluded, word) }
+		if has(args, excluded) || (excluded[0] != '-' && slices.ContainsFunc(operands, isExcluded)) {
 			return false
 		}
 	}
@@ -130,115 +123,10 @@ func (r *row) matches(args, operands []string) bool {
 
 // either reports whether a word matches one of the alternatives, which may have wildcards.
 func either(alternatives, word string) bool {
-	for a := range strings.SplitSeq(alternatives, "|") {
-		if a == word || strings.Contains(a, "*") && place.Glob(a, word) {
+	for pattern := range strings.SplitSeq(alternatives, "|") {
+		if pattern == word || (strings.Contains(pattern, "*") && place.Glob(pattern, word)) {
 			return true
 		}
 	}
 	return false
-}
-
-// has reports whether args contain one of the options: as a word, with =value, or as a letter among others (-f in -rf).
-// For an option with a value, the value may also be the next word.
-func has(args []string, options string) bool {
-	for i, a := range args {
-		if a == "--" {
-			return false
-		}
-		if len(a) < 2 || a[0] != '-' {
-			continue
-		}
-
-		name, _, _ := strings.Cut(a, "=")
-		for o := range strings.SplitSeq(options, "|") {
-			if o == a || o == name || i+1 < len(args) && len(o) > len(a) && o[len(a)] == '=' && o[:len(a)] == a && either(o[len(a)+1:], args[i+1]) || strings.Contains(o, "*") && place.Glob(o, a) || len(o) == 2 && cluster(a, o[1]) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// cluster reports whether combined options such as -rf contain a letter. After a capital letter comes a value, as in
-// -Fc.
-func cluster(a string, letter byte) bool {
-	if len(a) < 3 || len(a) > 6 || a[1] == '-' {
-		return false
-	}
-
-	for i := 1; i < len(a); i++ {
-		c := a[i]
-		if c == letter {
-			return true
-		}
-		if (c < 'a' || c > 'z') && c != 'R' {
-			return false
-		}
-	}
-
-	return false
-}
-
-// operands returns the words that are not options. valued lists options whose value is the next word.
-func operands(args []string, valued ...string) []string {
-	var out []string
-	for i := 0; i < len(args); i++ {
-		switch a := args[i]; {
-		case a == "--":
-			return append(out, args[i+1:]...)
-		case a == "" || a == "-" || a[0] != '-':
-			out = append(out, a)
-		case match.In(a, valued...):
-			i++
-		}
-	}
-
-	return out
-}
-
-// option returns the value of an option: --name value, --name=value or -nvalue.
-func option(args []string, names ...string) string {
-	for i, a := range args {
-		for _, n := range names {
-			switch {
-			case a == n && i+1 < len(args):
-				return args[i+1]
-			case strings.HasPrefix(a, n+"=") && len(n) > 2:
-				return a[len(n)+1:]
-			case len(n) == 2 && n[1] != '-' && strings.HasPrefix(a, n) && len(a) > 2:
-				return a[2:]
-			}
-		}
-	}
-	return ""
-}
-
-// behind skips options, assignments and the first skip operands, and returns the command that a wrapper runs.
-func behind(args []string, skip int, valued ...string) []string {
-	for len(args) > 0 {
-		switch a := args[0]; {
-		case a == "--":
-			args = args[1:]
-			if skip == 0 {
-				return args
-			}
-			continue
-		case len(a) > 1 && a[0] == '-':
-			if match.In(a, valued...) && len(args) > 1 {
-				args = args[1:]
-			}
-		case isAssignment(a):
-		case skip > 0:
-			skip--
-		default:
-			return args
-		}
-		args = args[1:]
-	}
-	return nil
-}
-
-func isAssignment(word string) bool {
-	name, _, ok := strings.Cut(word, "=")
-	return ok && name != "" && strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz_0123456789") == ""
 }

@@ -28,17 +28,17 @@ var (
 )
 
 // addressesIn returns the addresses that a command may connect to.
-func addressesIn(s *shell.Shell, name string, args []string) (addresses []string) {
+func addressesIn(sh *shell.Shell, name string, args []string) (addresses []string) {
 	switch {
 	case match.In(name, printers...):
 		return nil
 	case match.In(name, fetchers...):
 		valued := slices.Concat(bodyOptions, fileOptions, headerOptions, otherOptions, []string{"-o", "--output", "-X"})
 		addresses = append(operands(args, valued...), parseRequest(name, args).url, option(args, "-x", "--proxy"))
-		addresses = append(withAlternatives(addresses), s.Values(isProxy)...)
+		addresses = append(withAlternatives(addresses), sh.Values(isProxy)...)
 		addresses = append(addresses, routedHosts(args, "--connect-to", "--resolve")...)
 	case match.In(name, "ssh", "mosh", "autossh"):
-		addresses = []string{first(behind(args, 0, sshOptions...)), option(args, "-J")}
+		addresses = []string{first(commandAfter(args, 0, sshOptions...)), option(args, "-J")}
 		addresses = append(addresses, routedHosts(args, "-L", "-R", "-W")...)
 		addresses = append(addresses, configuredHosts(args)...)
 	case name == "socat":
@@ -129,14 +129,14 @@ func addressOperands(name string, args []string) (addresses []string) {
 }
 
 // touchHosts records the addresses of a command, and gives them to its remote effects, which begin at the index before.
-func touchHosts(s *shell.Shell, before int, addresses []string) {
+func touchHosts(sh *shell.Shell, before int, addresses []string) {
 	for _, address := range addresses {
-		s.TouchHost(address)
+		sh.TouchHost(address)
 	}
 
-	for i := before; i < len(s.Findings); i++ {
+	for i := before; i < len(sh.Findings); i++ {
 		// An effect without a subject is not about what the command names; see [shell.Shell.ReportAbout].
-		finding := &s.Findings[i]
+		finding := &sh.Findings[i]
 		if finding.Where == effect.Remote && finding.Subject != "" && finding.Addresses == nil {
 			finding.Addresses = addresses
 		}
@@ -144,11 +144,11 @@ func touchHosts(s *shell.Shell, before int, addresses []string) {
 }
 
 // touchFiles records what a command does to the files that it names, where its function reports only harm.
-func touchFiles(s *shell.Shell, name string, args []string, in string) {
+func touchFiles(sh *shell.Shell, name string, args []string, in string) {
 	ops := operands(args)
 	each := func(does effect.Verb, files []string, tree bool) {
 		for _, file := range files {
-			s.TouchFile(does, file, tree)
+			sh.TouchFile(does, file, tree)
 		}
 	}
 
@@ -165,33 +165,34 @@ func touchFiles(s *shell.Shell, name string, args []string, in string) {
 		each(effect.Write, ops, has(args, "-r"))
 	case name == "patch":
 		each(effect.Write, ops[:min(len(ops), 1)], false)
-		touchPatched(s, in, option(args, "-i", "--input"))
+		touchPatched(sh, in, option(args, "-i", "--input"))
 	case match.In(name, "curl", "wget"):
-		touchDownload(s, name, args)
+		touchDownload(sh, name, args)
 	case match.In(name, printers...), name == "git":
+		// Their own functions know which operands are files.
 	default:
-		touchOperands(s, name, args)
+		touchOperands(sh, name, args)
 	}
 }
 
 // touchOperands assumes that a program reads the files that it names, unless it says that it changes them.
-func touchOperands(s *shell.Shell, name string, args []string) {
+func touchOperands(sh *shell.Shell, name string, args []string) {
 	ops := operands(args)
 	if harmless(name) {
 		args = nil // ls -o and wc -w write nothing
 	}
 
 	output := outputOf(name, args)
-	s.TouchFile(effect.Write, output, false)
-	if output != "" && s.At(output).Where == effect.InHome {
-		s.Overwrites(output)
+	sh.TouchFile(effect.Write, output, false)
+	if output != "" && sh.At(output).Where == effect.InHome {
+		sh.Overwrites(output)
 	}
 
 	for _, arg := range args {
 		key, value, _ := strings.Cut(arg, "=") // --input=orders.csv
 		isLeftOut := match.Contains(key, "exclude", "ignore", "skip")
 		if strings.HasPrefix(key, "-") && value != output && !isLeftOut && !match.In(key, forPeople...) {
-			s.TouchOperand(effect.Read, value)
+			sh.TouchOperand(effect.Read, value)
 		}
 	}
 
@@ -206,9 +207,9 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 		switch {
 		case strings.Contains(op, "\n"):
 		case rewrites && !isScript:
-			s.TouchFile(effect.Write, op, path.Clean(op) != ".")
+			sh.TouchFile(effect.Write, op, path.Clean(op) != ".")
 		default:
-			s.TouchOperand(effect.Read, op)
+			sh.TouchOperand(effect.Read, op)
 		}
 	}
 }
@@ -233,7 +234,7 @@ func outputOf(name string, args []string) string {
 		"-out", "-output", "-o")
 }
 
-func touchDownload(s *shell.Shell, name string, args []string) {
+func touchDownload(sh *shell.Shell, name string, args []string) {
 	request := parseRequest(name, args)
 	if request.out == "" && (name == "wget" || has(args, "-O|--remote-name")) {
 		request.out = path.Base(request.url)
@@ -241,15 +242,15 @@ func touchDownload(s *shell.Shell, name string, args []string) {
 
 	if request.out != "" && request.out != "-" {
 		folder := option(args, "-P", "--directory-prefix", "--output-dir")
-		s.TouchFile(effect.Write, path.Join(folder, request.out), false)
+		sh.TouchFile(effect.Write, path.Join(folder, request.out), false)
 	}
 }
 
 // touchPatched records the files that a unified diff changes. The diff is the input, or in a file.
-func touchPatched(s *shell.Shell, in, file string) {
-	diff := s.Learn(in)
+func touchPatched(sh *shell.Shell, in, file string) {
+	diff := sh.Learn(in)
 	if file != "" && file != "-" {
-		diff, _ = s.Content(file)
+		diff, _ = sh.Content(file)
 	}
 
 	for line := range strings.Lines(diff) {
@@ -261,37 +262,37 @@ func touchPatched(s *shell.Shell, in, file string) {
 		if match.HasPrefix(name, "a/", "b/") {
 			name = name[len("a/"):]
 		}
-		s.TouchFile(effect.Write, name, false)
+		sh.TouchFile(effect.Write, name, false)
 	}
 }
 
 // touchCopy records where a copy or a link of a file or folder arrives.
-func touchCopy(s *shell.Shell, from, to string) {
-	if mayBeFolder(s, to) {
-		s.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(s, from))
+func touchCopy(sh *shell.Shell, from, to string) {
+	if mayBeFolder(sh, to) {
+		sh.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(sh, from))
 	}
-	if isDir, _ := s.IsDir(to); !isDir && !match.HasSuffix(to, "/", ".") {
-		s.TouchFile(effect.Write, to, mayBeFolder(s, from))
+	if isDir, _ := sh.IsDir(to); !isDir && !match.HasSuffix(to, "/", ".") {
+		sh.TouchFile(effect.Write, to, mayBeFolder(sh, from))
 	}
 }
 
 // touchSynced records the files of this machine that rsync changes.
-func touchSynced(s *shell.Shell, args, sources []string, to string) {
+func touchSynced(sh *shell.Shell, args, sources []string, to string) {
 	for _, from := range sources {
 		if has(args, "--remove-source-files") {
-			s.TouchFile(effect.Delete, from, true)
+			sh.TouchFile(effect.Delete, from, true)
 		}
 		if strings.HasSuffix(from, "/") { // the content, not the folder
 			from += "."
 		}
 		if !strings.Contains(to, ":") {
-			touchCopy(s, from, to)
+			touchCopy(sh, from, to)
 		}
 	}
 }
 
 // someFiles returns the output of a program that lists some of the files in the folders, with names that match a glob.
-func someFiles(s *shell.Shell, folders []string, glob string) string {
+func someFiles(sh *shell.Shell, folders []string, glob string) string {
 	if len(folders) == 0 {
 		folders = []string{"."}
 	}
@@ -301,17 +302,17 @@ func someFiles(s *shell.Shell, folders []string, glob string) string {
 
 	list := mark.New(mark.Unknown, "some files")
 	for _, folder := range folders {
-		if mayBeFolder(s, folder) {
+		if mayBeFolder(sh, folder) {
 			folder += "/**/" + glob
 		}
-		s.Search(list, folder)
+		sh.Search(list, folder)
 	}
 	return list
 }
 
 // mayBeFolder asks the disk whether a path is a folder, or else guesses from its name.
-func mayBeFolder(s *shell.Shell, name string) bool {
-	if isDir, known := s.IsDir(name); known {
+func mayBeFolder(sh *shell.Shell, name string) bool {
+	if isDir, known := sh.IsDir(name); known {
 		return isDir
 	}
 	return len(path.Ext(name)) <= 1

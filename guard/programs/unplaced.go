@@ -16,29 +16,30 @@ var transparent = strings.Fields(`sh bash zsh dash eval source . env command exe
 	npx bunx npm pnpm yarn make just bundle poetry uv`)
 
 // trackPlace sets [shell.Shell.Unplaced] for a command. Call restore after the command.
-func trackPlace(s *shell.Shell, name string, args []string) (restore func()) {
-	unplaced := s.Unplaced
-	opaque := s.Opaque
+func trackPlace(sh *shell.Shell, name string, args []string) (restore func()) {
+	unplaced := sh.Unplaced
+	opaque := sh.Opaque
 
-	s.Unplaced = unplaced || opaque || s.Remote || s.Unsettled || mayLeaveProject(s, name, args)
-	s.Opaque = !match.In(name, transparent...)
+	inherited := unplaced || opaque
+	sh.Unplaced = inherited || sh.Remote || sh.Unsettled || mayLeaveProject(sh, name, args)
+	sh.Opaque = !match.In(name, transparent...)
 
 	return func() {
-		s.Unplaced = unplaced
-		s.Opaque = opaque
+		sh.Unplaced = unplaced
+		sh.Opaque = opaque
 	}
 }
 
 // mayLeaveProject reports whether an argument or a variable may point a command at a place outside the project.
-func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
-	leaves := func(word string) bool { return leavesProject(s, word) }
-	variables := s.Values(func(variable string) bool { return variable != "PATH" })
+func mayLeaveProject(sh *shell.Shell, name string, args []string) bool {
+	leaves := func(word string) bool { return leavesProject(sh, word) }
+	variables := sh.Values(func(variable string) bool { return variable != "PATH" })
 	if slices.ContainsFunc(variables, leaves) {
 		return true
 	}
 
 	// A program's own variables, such as npm_config_prefix, may choose its folder.
-	settings := s.Values(func(variable string) bool {
+	settings := sh.Values(func(variable string) bool {
 		return strings.HasPrefix(strings.ToLower(variable), name+"_") && !shell.SecretName(variable)
 	})
 	if mark.Has(strings.Join(settings, "")) || has(args, "--config-env") {
@@ -46,7 +47,7 @@ func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
 	}
 
 	if name == "git" { // only the options before the verb choose the repository
-		args = args[:len(args)-len(behind(args, 0, "-C", "-c", "--git-dir", "--work-tree"))]
+		args = args[:len(args)-len(commandAfter(args, 0, "-C", "-c", "--git-dir", "--work-tree"))]
 	}
 
 	for i, arg := range args {
@@ -61,7 +62,7 @@ func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
 }
 
 // leavesProject reports whether a word has a path that leads out of the project, as file:../other and -C/srv do.
-func leavesProject(s *shell.Shell, word string) bool {
+func leavesProject(sh *shell.Shell, word string) bool {
 	if match.HasPrefix(word, "github:", "gitlab:", "bitbucket:", "git+", "git@") { // a package in another repository
 		return true
 	}
@@ -69,23 +70,22 @@ func leavesProject(s *shell.Shell, word string) bool {
 		return false
 	}
 
-	isSeparator := func(r rune) bool { return strings.ContainsRune("=:,@", r) }
-	for part := range strings.FieldsFuncSeq(mark.Known(word), isSeparator) {
+	for part := range strings.FieldsFuncSeq(mark.Known(word), oneOf("=:,@")) {
 		if len(part) > 2 && part[0] == '-' {
 			part = part[2:]
 		}
 
-		paths := []string{s.Dir + "/" + part}
+		paths := []string{sh.Dir + "/" + part}
 		complete := true
 		if match.HasPrefix(part, "/", "~") {
 			paths = nil
 		}
 		if strings.ContainsAny(part, "*?[") {
-			paths, complete = s.Disk.Glob(s.Real(part))
+			paths, complete = sh.Disk.Glob(sh.Real(part))
 		}
-		paths = append(paths, s.Real(part))
+		paths = append(paths, sh.Real(part))
 
-		if !complete || slices.ContainsFunc(paths, func(p string) bool { return !inProject(s, p) }) {
+		if !complete || slices.ContainsFunc(paths, func(file string) bool { return !inProject(sh, file) }) {
 			return true
 		}
 	}
@@ -93,12 +93,12 @@ func leavesProject(s *shell.Shell, word string) bool {
 }
 
 // inProject reports whether a path certainly leads to the project's own working tree.
-func inProject(s *shell.Shell, file string) bool {
-	target, resolved := s.Disk.Resolve(file + "/.")
+func inProject(sh *shell.Shell, file string) bool {
+	target, resolved := sh.Disk.Resolve(file + "/.")
 	if target == "/dev/null" {
 		return true
 	}
 
-	s.Visit(target, false) // it may be in a nested repository
-	return resolved && place.Under(target, s.Project())
+	sh.Visit(target, false) // it may be in a nested repository
+	return resolved && place.Under(target, sh.Project())
 }

@@ -14,29 +14,30 @@ import (
 )
 
 // scriptWrapper follows the command of watch, parallel, flock -c and similar tools.
-func scriptWrapper(s *shell.Shell, args []string, in string) string {
+func scriptWrapper(sh *shell.Shell, args []string, in string) string {
 	skip := 0
 	if args[0] == "flock" {
 		skip = 1
 	}
 
 	text := option(args, "-c", "--command", "--exec", "-x")
-	rest := behind(args[1:], skip, "-n", "--interval", "-j", "-w", "-E", "-c", "--command", "--exec", "-x", "-e", "--ext")
+	rest := commandAfter(args[1:], skip, "-n", "--interval", "-j", "-w", "-E", "-c", "--command", "--exec", "-x", "-e",
+		"--ext")
 	if i := slices.Index(rest, ":::"); i >= 0 { // parallel rm -rf ::: a b
-		return s.Sub().Script(shell.Quote(append(rest[:i:i], rest[i+1:]...)...), in)
+		return sh.Sub().Script(shell.Quote(append(rest[:i:i], rest[i+1:]...)...), in)
 	}
 
-	t := s.Sub()
-	t.Again = t.Again || args[0] == "watch"
-	return t.Script(cmp.Or(text, strings.Join(rest, " ")), in)
+	sub := sh.Sub()
+	sub.Again = sub.Again || args[0] == "watch"
+	return sub.Script(cmp.Or(text, strings.Join(rest, " ")), in)
 }
 
 // asUser handles su.
-func asUser(s *shell.Shell, args []string, in string) string {
+func asUser(sh *shell.Shell, args []string, in string) string {
 	if script := option(args, "-c", "--command"); script != "" {
-		return s.Sub().Script(script, in)
+		return sh.Sub().Script(script, in)
 	}
-	report(s, effect.Write, effect.System, effect.InSystem, false, args[0]) // later input runs as another user
+	report(sh, effect.Write, effect.System, effect.InSystem, false, args[0]) // later input runs as another user
 	return unknown
 }
 
@@ -46,10 +47,10 @@ const wrapperList = `
 sudo 0 -u -g -h -p -C -T -r -t -D --user --group --chdir
 doas 0 -u -C
 gsudo 0 -u
-runas|nohup|command|builtin|numactl|setsid|unshare|systemd-inhibit|busybox|toybox|valgrind|unbuffer|chronic|noglob|nocorrect 0
-catchsegv|bunx|pnpx|shx|cross-env|cross-env-shell|npm_x|pnpm_exec|pnpm_dlx|yarn_exec|yarn_dlx|bun_x|bundle_exec|poetry_run 0
-pipenv_run|hatch_run|rye_run|pdm_run|pixi_run|mise_exec|mise_x|asdf_exec|volta_run|teller_run|start|winpty|sail|symfony|java_-jar 0
-proxychains4|firejail|bwrap|torsocks|torify 0
+runas|nohup|command|builtin|numactl|setsid|unshare|systemd-inhibit|busybox|toybox|valgrind|unbuffer|chronic 0
+noglob|nocorrect|catchsegv|bunx|pnpx|shx|cross-env|cross-env-shell|npm_x|pnpm_exec|pnpm_dlx|yarn_exec|yarn_dlx 0
+bun_x|bundle_exec|poetry_run|pipenv_run|hatch_run|rye_run|pdm_run|pixi_run|mise_exec|mise_x|asdf_exec|volta_run 0
+teller_run|start|winpty|sail|symfony|java_-jar|proxychains4|firejail|bwrap|torsocks|torify 0
 sshpass 0 -p -f -d -P
 time 0 -f -o
 exec 0 -a
@@ -102,41 +103,29 @@ var wrappers = sync.OnceValue(func() map[string]string {
 })
 
 // unwrap returns a function that follows the command in a wrapper's arguments.
-func unwrap(s *shell.Shell, name string, args []string) (func(in string) string, bool) {
-	if name == "command" && has(args, "-v|-V") || name == "exec" && len(args) == 0 {
+func unwrap(sh *shell.Shell, name string, args []string) (func(in string) string, bool) {
+	if wrapsNothing(name, args) {
 		return nil, false
 	}
 
-	rest, ok := wrappers()[name]
+	spec, ok := wrappers()[name]
 	if !ok && len(args) > 0 {
-		rest, ok = wrappers()[name+"_"+args[0]]
+		spec, ok = wrappers()[name+"_"+args[0]]
 		args = args[1:]
 	}
-	if !ok || name == "wsl" && has(args, "--unregister|--shutdown|--list|-l|--install|--export") {
+	if !ok {
 		return nil, false
 	}
 
-	skip := int(rest[0] - '0')
-	valued := strings.Fields(rest[1:])
-	inner := behind(args, skip, valued...)
-	t := s.Sub()
-	if dir := option(args[:len(args)-len(inner)], "-D", "--chdir", "--directory"); dir != "" && name != "java" {
-		t.Dir = s.Abs(dir, s.Dir)
-	}
+	skip := int(spec[0] - '0')
+	valued := strings.Fields(spec[1:])
+	inner := commandAfter(args, skip, valued...)
+	options := args[:len(args)-len(inner)]
+	sub := wrappedShell(sh, name, options)
 
-	for _, a := range args[:len(args)-len(inner)] { // sudo VAR=value …, dotenv -e .env.production
-		if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) {
-			t.Set(k, v)
-		} else if strings.HasPrefix(a, ".env") {
-			t.Set("options", a)
-		}
-	}
-
-	if given := strings.Join(args[:len(args)-len(inner)], " "); given != "" && ofProduction(t, given) { // railway run -e production
-		t.Set("options", given)
-	}
-	if match.In(name, "sudo", "doas") && len(inner) > 1 && match.In(inner[0], "npm", "pnpm", "yarn", "pip", "pip3", "gem", "cpan") && match.In(first(operands(inner[1:])), "install", "i", "add") {
-		report(s, effect.Write, effect.System, effect.InSystem, false, strings.Join(inner, " ")) // the install scripts of packages run as root
+	// The install scripts of the packages would run as root.
+	if match.In(name, "sudo", "doas") && installsPackages(inner) {
+		report(sh, effect.Write, effect.System, effect.InSystem, false, strings.Join(inner, " "))
 	}
 
 	script := option(args, "-c", "--call")
@@ -144,46 +133,105 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 		script = option(args, "--run")
 	}
 	if script != "" && match.In(name, "npx", "nix-shell") {
-		return func(in string) string { return t.Script(script, in) }, true
+		return func(in string) string { return sub.Script(script, in) }, true
 	}
 
 	return func(in string) string {
 		if len(inner) == 0 {
 			return ""
 		}
+
+		// The first word may be the value of an option that wrapperList lacks. Then the command follows it.
 		out := ""
-		if at := len(args) - len(inner); afterOption(args, at) && !knownProgram(t, inner[0]) { // may be the value of an option that the list lacks
-			out = commandIn(t, inner[1:], 0, in)
+		if afterOption(args, len(options)) && !knownProgram(sub, inner[0]) {
+			out = commandIn(sub, inner[1:], 0, in)
 		}
-		return out + t.Command(inner, in)
+		return out + sub.Command(inner, in)
 	}, true
+}
+
+// wrapsNothing reports whether a wrapper is used in a way that runs no command.
+func wrapsNothing(name string, args []string) bool {
+	switch name {
+	case "command":
+		return has(args, "-v|-V")
+	case "exec":
+		return len(args) == 0
+	case "wsl":
+		return has(args, "--unregister|--shutdown|--list|-l|--install|--export")
+	}
+	return false
+}
+
+// wrappedShell returns a shell with the folder and the environment that a wrapper's options choose.
+func wrappedShell(sh *shell.Shell, name string, options []string) *shell.Shell {
+	sub := sh.Sub()
+	if dir := option(options, "-D", "--chdir", "--directory"); dir != "" && name != "java" {
+		sub.Dir = sh.Abs(dir, sh.Dir)
+	}
+
+	for _, arg := range options {
+		if variable, value, ok := strings.Cut(arg, "="); ok && isAssignment(arg) { // sudo VAR=value
+			sub.Set(variable, value)
+		} else if strings.HasPrefix(arg, ".env") { // dotenv -e .env.production
+			sub.Set("options", arg)
+		}
+	}
+
+	text := strings.Join(options, " ")
+	if text != "" && ofProduction(sub, text) { // railway run -e production
+		sub.Set("options", text)
+	}
+	return sub
+}
+
+func installsPackages(command []string) bool {
+	isManager := match.In(first(command), "npm", "pnpm", "yarn", "pip", "pip3", "gem", "cpan")
+	return isManager && match.In(first(operands(command[1:])), "install", "i", "add")
 }
 
 // afterOption reports whether an argument may be the value of an option.
 func afterOption(args []string, i int) bool {
-	return i > 0 && strings.HasPrefix(args[i-1], "-") && !strings.Contains(args[i-1], "=") && !match.In(args[i-1], "--", "-y", "--yes")
+	previous := last(args[:i])
+	return strings.HasPrefix(previous, "-") && !strings.Contains(previous, "=") &&
+		!match.In(previous, "--", "-y", "--yes")
 }
 
 // knownProgram reports whether a word names a program with known effects. Names such as format are more often
 // sub-commands.
-func knownProgram(s *shell.Shell, word string) bool {
-	name := identify(s, word)
+func knownProgram(sh *shell.Shell, word string) bool {
+	name := identify(sh, word)
+	if match.In(name, commandNames...) {
+		return true
+	}
+
+	isKnown := hasRules(name) || match.In(name, "bundle", "uv", "poetry")
+	if !isKnown || harmless(name) || name == "." {
+		return false
+	}
+	return act.Parse(name).Verb == "" || strings.Contains(name, "-")
+}
+
+// hasRules reports whether a program has rows in the table, a function or a reach, or is a wrapper.
+func hasRules(name string) bool {
 	_, listed := rows(name)
-	return match.In(name, commandNames...) || (listed || special(name) != nil || reachOf()[name] != noReach || wrappers()[name] != "" || match.In(name, "bundle", "uv", "poetry")) &&
-		!harmless(name) && name != "." && (act.Parse(name).Verb == "" || strings.Contains(name, "-"))
+	return listed || functionFor(name) != nil || reachOf()[name] != noReach || wrappers()[name] != ""
 }
 
 // commandIn follows the first known program in args. Options, their values and at most skip other operands may precede
 // it.
-func commandIn(s *shell.Shell, args []string, skip int, in string) string {
-	for i, a := range args {
-		switch words := strings.Fields(a); {
-		case len(words) == 0, a[0] == '-', isAssignment(a):
-		case len(words) > 1 && !match.In(args[max(i-1, 0)], forPeople...) && (words[0] == "cd" || knownProgram(s, words[0])):
-			return s.Script(a, in)
-		case len(words) == 1 && i+1 < len(args) && knownProgram(s, a):
-			return s.Command(args[i:], in)
+func commandIn(sh *shell.Shell, args []string, skip int, in string) string {
+	for i, arg := range args {
+		isForPeople := match.In(args[max(i-1, 0)], forPeople...)
+		switch words := strings.Fields(arg); {
+		case len(words) == 0, arg[0] == '-', isAssignment(arg):
+			continue
+		case len(words) > 1 && !isForPeople && (words[0] == "cd" || knownProgram(sh, words[0])):
+			return sh.Script(arg, in)
+		case len(words) == 1 && i+1 < len(args) && knownProgram(sh, arg):
+			return sh.Command(args[i:], in)
 		case afterOption(args, i):
+			continue
 		default:
 			skip--
 			if skip < 0 {
@@ -194,73 +242,99 @@ func commandIn(s *shell.Shell, args []string, skip int, in string) string {
 	return ""
 }
 
-// launched follows the command that any program runs after a word such as exec, as in: lerna exec --scope api -- git
-// push. The word may have another meaning, so the caller examines the program itself too.
-func launched(s *shell.Shell, name string, args []string, in string) string {
-	for i := 1; i < len(args) && (strings.HasPrefix(args[i-1], "-") || afterOption(args, i-1)); i++ { // pnpm --filter api exec
+// followLaunched follows the command that any program runs after a word such as exec, as in: lerna exec --scope api --
+// git push. The word may have another meaning, so the caller examines the program itself too.
+func followLaunched(sh *shell.Shell, name string, args []string, in string) string {
+	// Options may precede the sub-command of a wrapper: pnpm --filter api exec.
+	for i := 1; i < len(args) && (strings.HasPrefix(args[i-1], "-") || afterOption(args, i-1)); i++ {
 		if wrappers()[name+"_"+args[i]] != "" {
-			return s.Command(append([]string{name}, args[i:]...), in)
+			return sh.Command(append([]string{name}, args[i:]...), in)
 		}
 	}
 
-	scripts := match.In(name, "npm", "pnpm", "yarn", "bun", "go", "cargo", "dotnet", "swift", "deno") // their "run" starts code of the project
-	if harmless(name) || match.In(name, talkers...) || match.In(name, testers...) || special(name) != nil && !scripts && !match.In(name, "nx", "gcloud", "az", "kubectl", "oc") {
+	at := launchWordAt(name, args)
+	if at < 0 {
 		return ""
 	}
 
-	at := slices.IndexFunc(args, func(a string) bool {
-		return match.In(a, "exec", "exec-env", "foreach", "ssh", "tool") || !scripts && match.In(a, "run", "shell", "with", "--", "new-session", "new-window", "send-keys")
-	})
-	if at < 0 || scripts && match.Any(args[:at], "run", "test") || args[at] == "tool" && !scripts {
-		return ""
-	}
-
-	t := s.Sub()
-	virtual := match.In(name, "vagrant", "multipass", "limactl", "colima", "minikube", "orb", "lxc", "incus", "pct", "devcontainer")
-	if virtual || args[at] == "ssh" || args[at] == "exec" && reachOf()[name] >= trialReach && name != "terragrunt" {
+	sub := sh.Sub()
+	virtual := match.In(name, "vagrant", "multipass", "limactl", "colima", "minikube", "orb", "lxc", "incus", "pct",
+		"devcontainer")
+	inService := args[at] == "exec" && reachOf()[name] >= trialReach && name != "terragrunt"
+	if virtual || inService || args[at] == "ssh" {
+		// The words before the command name the machine.
 		target := args
-		if end := slices.IndexFunc(args, func(a string) bool { return a == "--" || strings.Contains(a, " ") }); end >= 0 {
+		beginsCommand := func(arg string) bool { return arg == "--" || strings.Contains(arg, " ") }
+		if end := slices.IndexFunc(args, beginsCommand); end >= 0 {
 			target = args[:end]
 		}
-		t = enter(s, strings.Join(target, " "), virtual)
+		sub = enter(sh, strings.Join(target, " "), virtual)
 	}
 
-	return commandIn(t, args[at+1:], 1, in)
+	return commandIn(sub, args[at+1:], 1, in)
 }
 
-func xargs(s *shell.Shell, args []string, in string) string {
-	replace := option(args, "-I", "--replace")
-	if from := option(args, "-a", "--arg-file"); from != "" {
-		in = s.Read(from)
+// launchWordAt returns the index of the argument after which a program may run a command, or -1.
+func launchWordAt(name string, args []string) int {
+	if harmless(name) || match.In(name, talkers...) || match.In(name, testers...) {
+		return -1
 	}
 
-	command := behind(args[1:], 0, "-I", "-n", "-P", "-L", "-d", "-s", "-a", "-E", "--arg-file", "--max-args", "--max-procs", "--delimiter")
+	// For these tools, "run" and "test" start code of the project, which gets the remaining arguments.
+	if match.In(name, "npm", "pnpm", "yarn", "bun", "go", "cargo", "dotnet", "swift", "deno") {
+		at := indexOfAny(args, "exec", "exec-env", "foreach", "ssh", "tool")
+		if at < 0 || match.Any(args[:at], "run", "test") {
+			return -1
+		}
+		return at
+	}
+
+	if functionFor(name) != nil && !match.In(name, "nx", "gcloud", "az", "kubectl", "oc") {
+		return -1
+	}
+	at := indexOfAny(args, "exec", "exec-env", "foreach", "ssh", "run", "shell", "with", "--", "new-session",
+		"new-window", "send-keys")
+	if at < 0 || match.Any(args[:at], "tool") {
+		return -1
+	}
+	return at
+}
+
+// xargs follows a command with the words of the input as its operands. With -I, it runs once for each word.
+func xargs(sh *shell.Shell, args []string, in string) string {
+	replace := option(args, "-I", "--replace")
+	if from := option(args, "-a", "--arg-file"); from != "" {
+		in = sh.Read(from)
+	}
+
+	command := commandAfter(args[1:], 0, "-I", "-n", "-P", "-L", "-d", "-s", "-a", "-E", "--arg-file", "--max-args",
+		"--max-procs", "--delimiter")
 	if len(command) == 0 {
 		return in
 	}
 
 	items := []string{in}
-	if text := s.Learn(in); !mark.Has(text, mark.Unknown) {
+	if text := sh.Learn(in); !mark.Has(text, mark.Unknown) {
 		items = strings.Fields(text)
 	}
 	if len(items) == 0 {
 		return ""
 	}
 
-	s = s.Sub()
-	s.Each = s.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
+	sh = sh.Sub()
+	sh.Each = sh.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
 	if replace == "" {
-		return s.Sub().Command(append(command[:len(command):len(command)], items...), "")
+		return sh.Sub().Command(append(slices.Clip(command), items...), "")
 	}
 
-	s.Many = true
+	sh.Many = true
 	var out strings.Builder
 	for _, it := range items {
 		words := make([]string, len(command))
-		for i, w := range command {
-			words[i] = strings.ReplaceAll(w, replace, it)
+		for i, word := range command {
+			words[i] = strings.ReplaceAll(word, replace, it)
 		}
-		out.WriteString(s.Sub().Command(words, ""))
+		out.WriteString(sh.Sub().Command(words, ""))
 	}
 
 	return out.String()
