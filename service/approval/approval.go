@@ -67,12 +67,13 @@ type Request struct {
 	ToolVersion string `json:"tool_version,omitempty"` // digest of the tool's declaration and definition, if it has any
 	InSession   string `json:"in_session,omitempty"`   // keyed digest of Call and the session that made it
 
-	RealProject string `json:"real_project,omitempty"` // where Folder's project is now, without links; a standing approval is for that
+	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
+	RealProject string `json:"real_project,omitempty"`
 
 	Until    time.Time `json:"until,omitzero"` // end of the approval; zero without one
 	Once     bool      `json:"once,omitempty"`
 	Approver string    `json:"approver,omitempty"` // agent_id of the signer
-	Ending   bool      `json:"ending,omitempty"`   // a person ended the approval, but the region has not accepted that yet
+	Ending   bool      `json:"ending,omitempty"`   // a person ended the approval, but the region still has it
 }
 
 // Digest returns a digest of everything that is known about the call. Forms send it back, so that a decision applies
@@ -260,8 +261,9 @@ func (m *Manager) ruleFor(effects []effect.Effect) effect.Rule {
 // WaitingCalls returns all waiting calls, oldest first.
 func (m *Manager) WaitingCalls() []*Request {
 	all := []*Request{}
-	for _, f := range m.settings.Glob(dirWaiting, "*.json") {
-		if req, err := m.WaitingCall(strings.TrimSuffix(filepath.Base(f), ".json")); err == nil { // otherwise it was deleted meanwhile, or is damaged
+	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
+		// A file that is damaged, or was deleted meanwhile, must not block other calls.
+		if req, err := m.WaitingCall(strings.TrimSuffix(filepath.Base(path), ".json")); err == nil {
 			all = append(all, req)
 		}
 	}
@@ -274,7 +276,8 @@ func (req *Request) Grant(until time.Time, once bool) client.Grant {
 	return client.Grant{AgentID: req.AgentID, Call: req.Call, Effects: req.Effects, Until: until, Once: once}
 }
 
-// Approve stores that the region has an approval of a call, signed by req.Approver. The next attempt of the call uses it.
+// Approve stores that the region has an approval of a call, signed by req.Approver. The next attempt of the call uses
+// it.
 func (m *Manager) Approve(req *Request, until time.Time, once bool) error {
 	req.Until = until
 	req.Once = once
@@ -282,7 +285,14 @@ func (m *Manager) Approve(req *Request, until time.Time, once bool) error {
 	if err := homefile.WriteJSON(m.WaitingPath(req.ID), req, true); err != nil {
 		return err
 	}
-	m.store.Log(&store.LogLine{ID: req.ID, Awaits: req.Call, Approval: req.Call, Approver: req.Approver, ApprovedBy: m.settings.Config.Person})
+
+	m.store.Log(&store.LogLine{
+		ID:         req.ID,
+		Awaits:     req.Call,
+		Approval:   req.Call,
+		Approver:   req.Approver,
+		ApprovedBy: m.settings.Config.Person,
+	})
 	return nil
 }
 
@@ -325,11 +335,11 @@ func (m *Manager) endApproval(ctx context.Context, agentID, call string) error {
 	region := m.outbox.Connect()
 	defer region.Close()
 
-	r, err := region.EndApproval(ctx, agentID, call, client.Sender{Key: key, AgentID: agentID})
+	receipt, err := region.EndApproval(ctx, agentID, call, client.Sender{Key: key, AgentID: agentID})
 	if err != nil {
 		return err
 	}
-	return r.Err()
+	return receipt.Err()
 }
 
 // HoldRequest stores a request until a person decides. It leaves one that is stored already, which a person may just

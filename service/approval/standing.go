@@ -33,7 +33,7 @@ type StandingApproval struct {
 	ID      string `json:"id"`
 	Rule    string `json:"rule"`
 	Message string `json:"-"`       // of the rule
-	Project string `json:"project"` // in a list, "" if the project or the rule has changed, or the home does not know them
+	Project string `json:"project"` // in a list, "" if the project or the rule has changed or is not known
 	AgentID string `json:"agent_id,omitempty"`
 	Granted int64  `json:"granted,omitempty"` // index of the entry in the ledger
 
@@ -46,13 +46,15 @@ type StandingApproval struct {
 // declaration or a definition needs one of its own, for its [Request.ToolVersion]. With "", the approval is for
 // all other tools.
 func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingApproval, error) {
-	p, _ := m.settings.PolicyOrDefault()
-	i := slices.IndexFunc(p.Rules, func(r effect.Rule) bool { return r.Name == rule && r.Decision == effect.Ask })
+	policy, _ := m.settings.PolicyOrDefault()
+	i := slices.IndexFunc(policy.Rules, func(r effect.Rule) bool { return r.Name == rule && r.Decision == effect.Ask })
 	if i < 0 {
-		return nil, fmt.Errorf("%.60q is neither a waiting call nor a rule that asks: use the id or the rule's name from the question", rule)
+		return nil, fmt.Errorf("%.60q is neither a waiting call nor a rule that asks: "+
+			"use the id or the rule's name from the question", rule)
 	}
 	if project == "" {
-		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: approve it without --always")
+		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: " +
+			"approve it without --always")
 	}
 
 	var folder unix.Stat_t // its inode changes if another folder is moved to the path
@@ -60,12 +62,15 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, errors.New("the project's folder was moved or deleted")
 	}
 
-	r := p.Rules[i]
+	asking := policy.Rules[i]
+	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, asking.Name, asking.Match, toolVersion})
 	return &StandingApproval{
-		ID: m.settings.Keyed("standing", string(homefile.Marshal([]any{
-			[]byte(project), folder.Ino, r.Name, r.Match, toolVersion,
-		}))),
-		ToolVersion: toolVersion, Rule: r.Name, Message: r.Message, Project: project, Match: r.Match,
+		ID:          m.settings.Keyed("standing", string(scope)),
+		Rule:        asking.Name,
+		Message:     asking.Message,
+		Match:       asking.Match,
+		Project:     project,
+		ToolVersion: toolVersion,
 	}, nil
 }
 
@@ -76,7 +81,9 @@ func (m *Manager) StandingPath(id, agentID string) string {
 
 // ApproveStanding calls sign with a grant for each agent that this machine has used, and stores that the region has
 // accepted it.
-func (m *Manager) ApproveStanding(s *StandingApproval, sign func(client.Grant) (approver string, err error)) (failed error) {
+func (m *Manager) ApproveStanding(
+	standing *StandingApproval, sign func(client.Grant) (approver string, err error),
+) (failed error) {
 	keys := m.settings.Glob(settings.DirKeys, m.settings.Config.Name+".*.key")
 	if len(keys) == 0 {
 		return errors.New("no agent of this machine has made a call yet: repeat this after the first one")
@@ -84,9 +91,9 @@ func (m *Manager) ApproveStanding(s *StandingApproval, sign func(client.Grant) (
 
 	for _, key := range keys {
 		agentID := strings.TrimSuffix(filepath.Base(key), ".key")
-		_, err := sign(client.Grant{AgentID: agentID, Call: s.ID, Rule: s.Rule})
+		_, err := sign(client.Grant{AgentID: agentID, Call: standing.ID, Rule: standing.Rule})
 		if err == nil {
-			err = homefile.WriteJSON(m.StandingPath(s.ID, agentID), s, true)
+			err = homefile.WriteJSON(m.StandingPath(standing.ID, agentID), standing, true)
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("for the agent %.80q: %w", agentID, err))
@@ -106,11 +113,14 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 	defer region.Close()
 
 	all := []StandingApproval{}
+
+	// The region lists agents in order, so those of this machine follow their common prefix.
 	prefix := m.settings.Config.Name + "."
 	for after := prefix; ; {
 		next, err := region.Agents(ctx, after, 1)
 		if err != nil {
-			return nil, fmt.Errorf("read the standing approvals from the region: see `bizra status`, then try again (%w)", err)
+			return nil, fmt.Errorf("read the standing approvals from the region: "+
+				"see `bizra status`, then try again (%w)", err)
 		}
 		if len(next.Agents) == 0 || !strings.HasPrefix(next.Agents[0].AgentID, prefix) {
 			return all, nil
@@ -122,14 +132,14 @@ func (m *Manager) StandingApprovals(ctx context.Context) ([]StandingApproval, er
 			return nil, err
 		}
 
-		for _, a := range list.Approvals {
-			if a.Rule != "" && a.Spent == nil && next.Agents[0].Revoked == 0 {
+		for _, signed := range list.Approvals {
+			if signed.Rule != "" && signed.Spent == nil && next.Agents[0].Revoked == 0 {
 				all = append(all, StandingApproval{
-					ID:      a.Call,
-					Rule:    a.Rule,
-					Project: m.projectOfStanding(&a),
+					ID:      signed.Call,
+					Rule:    signed.Rule,
+					Project: m.projectOfStanding(&signed),
 					AgentID: after,
-					Granted: a.Granted,
+					Granted: signed.Granted,
 				})
 			}
 		}

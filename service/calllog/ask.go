@@ -117,18 +117,18 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 const problemBytesMax = 4 << 10
 
 // askService sends a query once. If it may succeed later, the error matches [ErrNoAnswer].
-func askService(ctx context.Context, dir userdir.Dir, q *Query, deadline time.Time) (a Answer, err error) {
+func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline time.Time) (answer Answer, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
-	body, err := json.Marshal(q)
+	body, err := json.Marshal(query)
 	if err != nil {
-		return a, err
+		return answer, err
 	}
 
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://bizra"+Route, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://bizra"+Route, bytes.NewReader(body))
 	if err != nil {
-		return a, err
+		return answer, err
 	}
 
 	socket := &http.Transport{
@@ -138,26 +138,26 @@ func askService(ctx context.Context, dir userdir.Dir, q *Query, deadline time.Ti
 		},
 	}
 
-	res, err := socket.RoundTrip(r)
+	res, err := socket.RoundTrip(request)
 	if err != nil {
-		return a, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
+		return answer, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
 	}
 	defer res.Body.Close()
 
 	if res.StatusCode == http.StatusOK {
-		if err := json.NewDecoder(res.Body).Decode(&a); err != nil {
+		if err := json.NewDecoder(res.Body).Decode(&answer); err != nil {
 			return Answer{}, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
 		}
-		return a, nil
+		return answer, nil
 	}
 
 	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax)) // the status says enough
 	switch problem = bytes.TrimSpace(problem); res.StatusCode {
 	case http.StatusNotFound:
-		return a, fmt.Errorf("call %.40q: %w", q.ID, activity.ErrNotFound)
+		return answer, fmt.Errorf("call %.40q: %w", query.ID, activity.ErrNotFound)
 	case http.StatusServiceUnavailable:
-		return a, fmt.Errorf("%w (%s)", ErrNoAnswer, problem)
+		return answer, fmt.Errorf("%w (%s)", ErrNoAnswer, problem)
 	}
 
-	return a, errors.New(cmp.Or(string(problem), res.Status))
+	return answer, errors.New(cmp.Or(string(problem), res.Status))
 }

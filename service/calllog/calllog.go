@@ -16,6 +16,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/storage/activity"
 )
@@ -26,99 +28,109 @@ const (
 )
 
 // Read adds the new lines in the log of a home to the index.
-func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
-	host, _ := os.Hostname() // without a host name, the person's name is enough
-	for lines := linesAtATime; lines == linesAtATime; {
-		lines = 0
-		err := x.Write(ctx, func(w *activity.Writer) error {
-			from := w.Cursor(cursorLog)
-			var added []string
-			next, err := h.Store.ReadLog(from, linesAtATime, func(r *store.LogLine) error {
-				lines++
-				if r.At != "" {
-					added = append(added, r.ID)
-				}
-				return add(w, h, host, r)
-			})
-			if err != nil || next == from {
-				return err
-			}
-
-			for _, id := range added {
-				if err := w.JoinProof(id); err != nil {
-					return err
-				}
-			}
-
-			return w.SetCursor(cursorLog, next)
+func Read(ctx context.Context, index *activity.Index, g *govern.Governor) error {
+	for {
+		lines := 0
+		err := index.Write(ctx, func(writer *activity.Writer) (err error) {
+			lines, err = readSome(writer, g)
+			return err
 		})
-		if err != nil {
+		if err != nil || lines < linesAtATime {
 			return err
 		}
 	}
-
-	return nil
 }
 
-func add(w *activity.Writer, h *govern.Governor, host string, r *store.LogLine) error {
-	if r.At != "" {
-		at, err := time.Parse(time.RFC3339, r.At)
-		if err != nil || w.FindRecord(r.ID) != nil {
-			return nil //nolint:nilerr // another program wrote the line, or the file is read again after a change
-		}
+// readSome adds the lines after the index's cursor, at most [linesAtATime], and returns their number.
+func readSome(writer *activity.Writer, g *govern.Governor) (lines int, err error) {
+	host, _ := os.Hostname() // without a host name, the person's name is enough
+	cursor := writer.Cursor(cursorLog)
 
-		// Only the first line is in the proof, so later lines cannot change these fields.
-		row := &activity.Row{Record: r.ID, Line: activity.LineKey(r.At, r.ID), Awaits: r.Awaits, Call: client.Call{
-			At:        r.At,
-			AgentID:   h.Config.Name + "." + r.Agent,
-			Agent:     r.Agent,
-			Subagent:  r.SubagentType,
-			Person:    h.Config.Person,
-			Host:      host,
-			Folder:    r.Folder,
-			Project:   r.Project,
-			Tool:      r.Tool,
-			Command:   r.Command,
-			Effects:   r.Effects,
-			Main:      r.Main,
-			Rule:      r.Rule,
-			Message:   r.Message,
-			Part:      r.Part,
-			Inference: r.Model,
-			Audit:     r.Audit,
-		}}
-
-		row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-		if r.Approval != store.ApprovalClick {
-			row.Used = r.Approval
+	var added []string
+	next, err := g.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
+		lines++
+		if line.At == "" {
+			return addLaterLine(writer, line)
 		}
-
-		apply(&row.Call, r)
-		if err := w.Add(at, row); err != nil {
-			return err
-		}
-		return join(w, row, r)
+		added = append(added, line.ID)
+		return addFirstLine(writer, &g.Config, host, line)
+	})
+	if err != nil || next == cursor {
+		return lines, err
 	}
 
-	change := func(row *activity.Row) { apply(&row.Call, r) }
-	if r.Awaits != "" && r.Approval != "" {
-		return w.Grant("", r.Awaits, change)
+	// The index may have read the proofs of these calls from the ledger already.
+	for _, id := range added {
+		if err := writer.JoinProof(id); err != nil {
+			return lines, err
+		}
 	}
-	if r.Awaits != "" { // a person refused the call
-		return w.Answer("", r.Awaits, change)
+	return lines, writer.SetCursor(cursorLog, next)
+}
+
+// addFirstLine adds a call. Only this line is in the proof, so later lines cannot change the fields that it sets here.
+func addFirstLine(writer *activity.Writer, config *settings.Config, host string, line *store.LogLine) error {
+	at, err := time.Parse(time.RFC3339, line.At)
+	if err != nil || writer.FindRecord(line.ID) != nil {
+		return nil //nolint:nilerr // another program wrote the line, or the log is read again after a change
 	}
 
-	r.Decision, r.Observed = "", false // only the first line, which is in the proof, says these
-	row := w.FindRecord(r.ID)
-	if err := w.Change(row, change); err != nil || row == nil {
+	row := &activity.Row{Record: line.ID, Line: activity.LineKey(line.At, line.ID), Awaits: line.Awaits}
+	row.Call = client.Call{
+		At:        line.At,
+		AgentID:   config.Name + "." + line.Agent,
+		Agent:     line.Agent,
+		Subagent:  line.SubagentType,
+		Person:    config.Person,
+		Host:      host,
+		Folder:    line.Folder,
+		Project:   line.Project,
+		Tool:      line.Tool,
+		Command:   line.Command,
+		Effects:   line.Effects,
+		Main:      line.Main,
+		Rule:      line.Rule,
+		Message:   line.Message,
+		Part:      line.Part,
+		Inference: line.Model,
+		Audit:     line.Audit,
+	}
+	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	if line.Approval != store.ApprovalClick {
+		row.Used = line.Approval
+	}
+	apply(&row.Call, line)
+
+	if err := writer.Add(at, row); err != nil {
 		return err
 	}
-	return join(w, row, r)
+	return join(writer, row, line)
+}
+
+// addLaterLine adds a person's answer, a result or the proofs to a call.
+func addLaterLine(writer *activity.Writer, line *store.LogLine) error {
+	change := func(row *activity.Row) { apply(&row.Call, line) }
+	switch isAnswer := line.Awaits != ""; {
+	case isAnswer && line.Approval != "":
+		return writer.Grant("", line.Awaits, change)
+	case isAnswer:
+		return writer.Answer("", line.Awaits, change)
+	}
+
+	// Only the first line, which is in the proof, may say these.
+	line.Decision = ""
+	line.Observed = false
+
+	row := writer.FindRecord(line.ID)
+	if err := writer.Change(row, change); err != nil || row == nil {
+		return err
+	}
+	return join(writer, row, line)
 }
 
 // join connects a call with its ledger entry if the line has it.
-func join(w *activity.Writer, row *activity.Row, r *store.LogLine) error {
-	for _, p := range r.Proofs {
+func join(w *activity.Writer, row *activity.Row, line *store.LogLine) error {
+	for _, p := range line.Proofs {
 		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
 			return w.Join(row, *p.Index, p.Digest, p.Session)
 		}
@@ -127,49 +139,58 @@ func join(w *activity.Writer, row *activity.Row, r *store.LogLine) error {
 }
 
 // apply adds what a log line says about the decision and the result.
-func apply(c *client.Call, r *store.LogLine) {
-	c.Approve, c.Result, c.TookMillis = cmp.Or(r.Waiting, c.Approve), cmp.Or(r.Result, c.Result), cmp.Or(r.Millis, c.TookMillis)
-	c.Answered = cmp.Or(c.Answered, r.Answer) // the ledger's counts come first
-	for _, p := range r.Proofs {
-		if c.Answered != nil && p.Index != nil && p.To != "computing" && p.To != "terminated" {
-			c.AnswerDigest = p.Digest
+func apply(call *client.Call, line *store.LogLine) {
+	call.Result = cmp.Or(line.Result, call.Result)
+	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
+	call.Decision = cmp.Or(decision(call, line), call.Decision)
+	call.Message = cmp.Or(call.Message, line.Error)
+
+	call.Approve = cmp.Or(line.Waiting, call.Approve)
+	if call.Decision != client.CallWaiting {
+		call.Approve = ""
+	}
+
+	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
+	call.Answered = cmp.Or(call.Answered, line.Answer)
+	call.ApprovedBy = cmp.Or(call.ApprovedBy, line.ApprovedBy)
+	if line.Approval != "" && call.Approver == "" {
+		call.Standing = line.Standing
+		call.Approver = cmp.Or(line.Approver, client.ApprovalSigned)
+		if line.Approval == store.ApprovalClick {
+			call.Approver = store.ApprovalClick
 		}
 	}
 
-	c.Decision, c.Message = cmp.Or(decision(c, r), c.Decision), cmp.Or(c.Message, r.Error)
-	c.ApprovedBy = cmp.Or(c.ApprovedBy, r.ApprovedBy) // the ledger, which may have been read first, does not always name the person
-	if r.Approval != "" && c.Approver == "" {
-		c.Standing = r.Standing
-		c.Approver = cmp.Or(r.Approver, client.ApprovalSigned) // the ledger has the signer too
-		if r.Approval == store.ApprovalClick {
-			c.Approver = store.ApprovalClick
+	for _, proof := range line.Proofs {
+		hasResult := proof.To != outbox.StateComputing && proof.To != outbox.StateTerminated
+		if call.Answered != nil && proof.Index != nil && hasResult {
+			call.AnswerDigest = proof.Digest
 		}
-	}
-
-	if c.Decision != client.CallWaiting {
-		c.Approve = ""
 	}
 }
 
 // decision returns the decision in a log line, or "" if it has none.
-func decision(c *client.Call, r *store.LogLine) string {
+func decision(call *client.Call, line *store.LogLine) string {
+	didNotRun := line.Result == store.ResultRefused || line.Result == store.ResultBlocked
 	switch {
-	case r.Observed:
+	case line.Observed:
 		return client.CallObserved
-	case r.Approval != "":
+	case line.Approval != "":
 		return client.CallApproved
-	case r.Decision == effect.Allow:
+	case line.Decision == effect.Allow:
 		return client.CallAllowed
-	case r.Waiting != "" && r.Waiting != r.ID: // the first attempt waits
+	case line.Waiting != "" && line.Waiting != line.ID: // the first attempt waits
 		return client.CallAsked
-	case r.Decision == effect.Ask:
+	case line.Decision == effect.Ask:
 		return client.CallWaiting
-	case r.Decision == effect.Deny:
+	case line.Decision == effect.Deny:
 		return client.CallStopped
-	case r.Result == store.ResultUnknown && c.Decision == client.CallWaiting, // the user refused the call in the CLI
-		(r.Result == store.ResultRefused || r.Result == store.ResultBlocked) && c.Decision != client.CallObserved:
+	case line.Result == store.ResultUnknown && call.Decision == client.CallWaiting:
+		// The CLI asked, and then no result came, so the user said no.
 		return client.CallStopped
-	case r.At != "":
+	case didNotRun && call.Decision != client.CallObserved:
+		return client.CallStopped
+	case line.At != "":
 		return client.CallUnchecked
 	}
 	return ""

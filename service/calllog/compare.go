@@ -70,7 +70,14 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[gov
 		for e, err := range audit.NewTiles(ctx, c, token, tree).Backward() {
 			if err != nil {
 				yield(govern.Entry{}, err)
-			} else if e.Envelope != nil && !yield(govern.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}, nil) {
+				return
+			}
+			if e.Envelope == nil {
+				continue
+			}
+
+			proof := govern.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}
+			if !yield(proof, nil) {
 				return
 			}
 		}

@@ -26,8 +26,8 @@ type Details struct {
 	Why         string          `json:"why,omitempty"`        // why a request went to its backend
 	Failure     string          `json:"failure,omitempty"`    // why the model gave no answer
 	ConfirmedBy []string        `json:"confirmed_by"`         // names of regions
-	Regions     int             `json:"regions"`              // number of regions in the federation; 0 if no node was asked
-	Earlier     bool            `json:"earlier,omitempty"`    // the proof is not in the region's ledger, but in an earlier one of this machine
+	Regions     int             `json:"regions"`              // in the federation; 0 if no node was asked
+	Earlier     bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
 
 	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
 	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
@@ -42,7 +42,8 @@ type Details struct {
 // ProofOf returns the digest of the proof that says most about a call, or "" if the ledger does not have it yet.
 // For a request that went to a model, it is the proof of the answer.
 func ProofOf(c *client.Call) string {
-	left := c.Decision == client.CallAllowed || strings.Contains(c.Session, "-approved-") // the attempt that uses an approval has such a session
+	// The attempt that uses an approval has a session with this word in its name.
+	left := c.Decision == client.CallAllowed || strings.Contains(c.Session, "-approved-")
 	if c.Inference != nil && (left || c.AnswerDigest != "") {
 		return c.AnswerDigest
 	}
@@ -72,7 +73,7 @@ func (d *Details) AddRecord(l *Log) error {
 
 // AskRegion finds out which regions have confirmed the call, and compares its record with its proof.
 // It ignores a region that does not answer.
-func (d *Details) AskRegion(ctx context.Context, c *client.Client) {
+func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
 	if d.Digest == "" {
 		return
 	}
@@ -80,14 +81,14 @@ func (d *Details) AskRegion(ctx context.Context, c *client.Client) {
 		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
 	}
 
-	doc, _, err := operate.InForce(ctx, c)
+	doc, _, err := operate.InForce(ctx, region)
 	if err != nil {
 		return
 	}
 
 	d.Regions = len(doc.Regions)
 	d.Document = doc
-	text, err := c.Bundle(ctx, d.Digest, false)
+	text, err := region.Bundle(ctx, d.Digest, false)
 	d.Earlier = errors.Is(err, client.ErrNotFound)
 	if err == nil {
 		if found := certificate.VerifyBundle(text, doc); found.Valid() {
@@ -100,26 +101,31 @@ func (d *Details) AskRegion(ctx context.Context, c *client.Client) {
 }
 
 // compare checks the log of this machine against the proof in a verified entry.
-func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
-	if e.Envelope == nil {
+func (d *Details) compare(entry *fsm.Entry, now *federation.Document) {
+	if entry.Envelope == nil {
 		return
 	}
 
-	d.Recorded = outcome.Time(e.ClockMillis()).String() // a laptop of a team has no other source
-	hash := e.Envelope.Payload.PolicyHash
-	d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", in force now"
+	d.Recorded = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
+	hash := entry.Envelope.Payload.PolicyHash
+	d.Rules = constitutionName(hash) + ", in force now"
 	if hash != now.Constitution.PolicyHash() {
-		d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", replaced since: `bizra log --tool federation` lists the changes"
+		d.Rules = constitutionName(hash) + ", replaced since: `bizra log --tool federation` lists the changes"
 	}
-	if old := wire.ReadCallMeta(e.Envelope.Payload.Data).JudgedBy; old != "" && old != hash {
-		d.Rules = "constitution " + old[:min(len(old), 8)] + " on the agent's machine; the region checked the record by " + d.Rules
+	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).JudgedBy; old != "" && old != hash {
+		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules
 	}
 	if d.governor == nil {
 		return
 	}
 
 	d.Log = "checked: the signed proof in the ledger says the same"
-	if what := d.governor.Compare(d.Record, govern.LoggedIn(e.Envelope.Payload.Data)); what != "" {
+	if what := d.governor.Compare(d.Record, govern.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has another " + what
 	}
+}
+
+func constitutionName(hash string) string {
+	const digits = 8
+	return "constitution " + hash[:min(len(hash), digits)]
 }

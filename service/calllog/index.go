@@ -43,22 +43,22 @@ type Answer struct {
 
 // Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
 // more with a new one.
-func Search(ctx context.Context, x *activity.Index, g *govern.Governor, q *Query) (a Answer, err error) {
+func Search(ctx context.Context, index *activity.Index, g *govern.Governor, query *Query) (answer Answer, err error) {
 	for range 2 {
-		err = Read(ctx, x, g)
+		err = Read(ctx, index, g)
 		if err == nil {
-			a, err = search(ctx, x, q)
+			answer, err = search(ctx, index, query)
 		}
 		// A call that only the ledger has may have been made after the log was read.
-		if !errors.Is(err, activity.ErrDamaged) && !slices.ContainsFunc(a.Page.Calls, onlyInLedger) {
+		if !errors.Is(err, activity.ErrDamaged) && !slices.ContainsFunc(answer.Page.Calls, onlyInLedger) {
 			break
 		}
 	}
 
 	if activity.CannotWrite(err) {
-		return searchInMemory(ctx, g, q)
+		return searchInMemory(ctx, g, query)
 	}
-	return a, err
+	return answer, err
 }
 
 // searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
@@ -80,30 +80,31 @@ func searchInMemory(ctx context.Context, g *govern.Governor, q *Query) (Answer, 
 	return search(ctx, index, q)
 }
 
-func search(ctx context.Context, x *activity.Index, q *Query) (a Answer, err error) {
-	switch q.Kind {
+func search(ctx context.Context, index *activity.Index, query *Query) (answer Answer, err error) {
+	switch query.Kind {
 	case kindList:
-		if q.Calls.Limit < 0 || q.Calls.Limit > client.PageItemsMax {
-			return a, fmt.Errorf("list %d calls: a page has at most %d", q.Calls.Limit, client.PageItemsMax)
+		if query.Calls.Limit < 0 || query.Calls.Limit > client.PageItemsMax {
+			return answer, fmt.Errorf("list %d calls: a page has at most %d", query.Calls.Limit, client.PageItemsMax)
 		}
-		a.Page, err = valueOf(x.List(ctx, q.Calls))
+		answer.Page, err = valueOf(index.List(ctx, query.Calls))
 	case kindGet:
-		a.Call, err = valueOf(x.Get(ctx, q.ID))
+		answer.Call, err = valueOf(index.Get(ctx, query.ID))
 	case kindAgents:
-		a.Agents, err = x.Agents(ctx, q.Calls)
+		answer.Agents, err = index.Agents(ctx, query.Calls)
 	case kindCounts:
-		a.Counts, err = x.Counts(ctx, q.Calls.Since, q.Calls.Until, q.Step)
+		answer.Counts, err = index.Counts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindScores:
-		a.Scores, err = x.Scores(ctx, q.Calls.Since, q.Calls.Until, q.Step)
+		answer.Scores, err = index.Scores(ctx, query.Calls.Since, query.Calls.Until, query.Step)
 	case kindUnsent:
-		err = x.TrackUnsent(ctx)
+		err = index.TrackUnsent(ctx)
 		if err == nil { // the service may not have begun to export
-			a.Unsent, err = x.CountUnsent(ctx)
+			answer.Unsent, err = index.CountUnsent(ctx)
 		}
 	default:
-		err = fmt.Errorf("the index has no query %.40q: run `bizra up`, which starts a service of this version", q.Kind)
+		err = fmt.Errorf("the index has no query %.40q: run `bizra up`, which starts a service of this version",
+			query.Kind)
 	}
-	return a, err
+	return answer, err
 }
 
 func valueOf[T any](p *T, err error) (value T, _ error) {

@@ -67,7 +67,8 @@ func (l *Log) Named(ctx context.Context, name string) (*client.Call, error) {
 
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, client.ErrNotFound) {
-		_, unreadable := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == name }) // a damaged log may have the call
+		// A log that cannot be read may have the call, so that error comes first.
+		_, unreadable := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == name })
 		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
 	}
 	return c, err

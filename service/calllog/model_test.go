@@ -38,7 +38,7 @@ func TestModelCallsAreListed(t *testing.T) {
 	failed := g.AfterModel(ctx, ticket, govern.ModelAnswer{InputTokens: 12, OutputTokens: 5, Interrupted: true})
 	audit := must(g.RecordAudit(ctx, "auditor", &client.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
 	if _, err := g.Flush(ctx); failed != nil || err != nil {
-		t.Fatal(failed, err)
+		t.Fatalf("recording the calls of a model failed: %v, %v", failed, err)
 	}
 
 	call := must(l.Named(ctx, ticket.ID))

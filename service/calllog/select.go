@@ -68,39 +68,51 @@ const followInterval = 300 * time.Millisecond
 func Follow(
 	ctx context.Context,
 	from Source,
-	q client.ActivityQuery,
+	query client.ActivityQuery,
 	filter *Filter,
 	each func(client.Call) error,
 	restored func(*client.Restored),
 ) error {
 	for {
-		page, err := from.List(ctx, q)
-		if r := client.WasRestored(err); r != nil {
-			restored(r)
-			q.After, err = lastKept(ctx, from, q.After, r.Continues)
-			if err == nil {
-				continue
-			}
+		page, err := listAcrossRestores(ctx, from, &query, restored)
+		if err != nil && ctx.Err() != nil {
+			return nil //nolint:nilerr // this is how following ends
 		}
-
 		if err != nil {
-			if ctx.Err() != nil {
-				err = nil
-			}
 			return err
 		}
 
-		for _, c := range page.Calls {
-			q.After = c.Number
-			if filter.selects(&c) {
-				if err := each(c); err != nil {
-					return err
-				}
+		for _, call := range page.Calls {
+			query.After = call.Number
+			if !filter.selects(&call) {
+				continue
+			}
+			if err := each(call); err != nil {
+				return err
 			}
 		}
 
 		if page.Next == 0 {
 			_ = periodic.Sleep(ctx, followInterval) // the next request returns the context's error
+		}
+	}
+}
+
+// listAcrossRestores lists a page. If the region was restored, it first moves query.After back to a call that is left.
+func listAcrossRestores(
+	ctx context.Context, from Source, query *client.ActivityQuery, restored func(*client.Restored),
+) (*client.Activity, error) {
+	for {
+		page, err := from.List(ctx, *query)
+		restore := client.WasRestored(err)
+		if restore == nil {
+			return page, err
+		}
+
+		restored(restore)
+		query.After, err = lastKept(ctx, from, query.After, restore.Continues)
+		if err != nil {
+			return nil, err
 		}
 	}
 }
@@ -121,7 +133,8 @@ func lastKept(ctx context.Context, from Source, number, kept int64) (int64, erro
 			continue
 		}
 
-		if i := slices.IndexFunc(page.Calls, func(c client.Call) bool { return c.Entry != nil && *c.Entry < kept }); i >= 0 {
+		survived := func(call client.Call) bool { return call.Entry != nil && *call.Entry < kept }
+		if i := slices.IndexFunc(page.Calls, survived); i >= 0 {
 			return min(page.Calls[i].Number, number), nil // a late call ran earlier, but has a greater number
 		}
 		before = page.Next

@@ -18,7 +18,8 @@ import (
 // what matters in between.
 
 const (
-	maskedBeyond   = 8 // this many times the shown length is masked, so that a cut does not separate a secret from its name
+	// maskedBeyond times the shown length is masked, so that a cut does not separate a secret from its name.
+	maskedBeyond   = 8
 	hiddenPartsMax = 3
 	blanksMax      = 32 // in a row, in a text that must be shortened
 )
@@ -30,8 +31,12 @@ func Command(tool, folder string, input map[string]any) string {
 	if isCommand {
 		return OneLine(subject, CommandMax)
 	}
+
+	// An unknown tool shows all its arguments. Each gets its share of the line, so a long one hides no other.
 	if subject == "" && len(input) > 0 {
-		subject = string(homefile.Encode(shortened(secret.MaskValue(shortened(input, maskedBeyond*CommandMax)), CommandMax/len(input)+CommandMax/8)))
+		masked := secret.MaskValue(shortened(input, maskedBeyond*CommandMax))
+		share := CommandMax/len(input) + CommandMax/8
+		subject = string(homefile.Encode(shortened(masked, share)))
 	}
 	return OneLine(tool+" "+strings.TrimPrefix(subject, folder+"/"), CommandMax)
 }
@@ -43,13 +48,19 @@ func WithHiddenParts(line string, findings []guard.Finding) string {
 		return line
 	}
 
-	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "")
+	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "").Replace
 	var parts []string
-	for _, f := range findings {
-		beginning, _, _ := strings.Cut(f.Part, "…")
-		outside := f.Where != effect.InProject && (f.Does != effect.Read || f.Where == effect.Remote)
-		if outside && len(parts) < hiddenPartsMax && !slices.Contains(parts, f.Part) && !strings.Contains(unquoted.Replace(line), unquoted.Replace(beginning)) {
-			parts = append(parts, f.Part)
+	for _, finding := range findings {
+		isLocalRead := finding.Does == effect.Read && finding.Where != effect.Remote
+		actsOutside := finding.Where != effect.InProject && !isLocalRead
+		if !actsOutside || len(parts) == hiddenPartsMax || slices.Contains(parts, finding.Part) {
+			continue
+		}
+
+		// The part may be cut too, and quoted in another way.
+		beginning, _, _ := strings.Cut(finding.Part, "…")
+		if !strings.Contains(unquoted(line), unquoted(beginning)) {
+			parts = append(parts, finding.Part)
 		}
 	}
 
@@ -64,7 +75,9 @@ func isBlank(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }
 // OneLine masks secrets, and replaces line breaks and other unprintable characters by spaces, so that a terminal shows
 // the text and does not interpret it.
 func OneLine(text string, limit int) string {
-	return excerpt(strings.Join(strings.FieldsFunc(secret.Mask(excerpt(text, maskedBeyond*limit)), isBlank), " "), limit)
+	masked := secret.Mask(excerpt(text, maskedBeyond*limit))
+	words := strings.FieldsFunc(masked, isBlank)
+	return excerpt(strings.Join(words, " "), limit)
 }
 
 // excerpt shortens a text to about limit bytes. It removes long runs of blanks first, and then the middle.

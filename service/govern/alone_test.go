@@ -32,8 +32,8 @@ func TestPinnedRulesApply(t *testing.T) {
 		document, pin = slices.Clone(d.Canonical()), hex.EncodeToString(digest[:])
 	})
 	weak, err := url.Parse(region(t, func(d *federation.Document) {
-		law := &d.Constitution
-		law.Rules = slices.DeleteFunc(slices.Clone(law.Rules), func(r effect.Rule) bool {
+		rules := &d.Constitution
+		rules.Rules = slices.DeleteFunc(slices.Clone(rules.Rules), func(r effect.Rule) bool {
 			return r.Decision == effect.Deny
 		})
 	}).URL)

@@ -182,7 +182,7 @@ func TestCheck(t *testing.T) {
 
 	changed, err := h.Approvals().WaitingCall(w.ID)
 	if err != nil || changed.Command() != "git status" {
-		t.Fatalf("%+v, %v", changed, err)
+		t.Fatalf("after the edit, the waiting call is %+v (%v), want git status", changed, err)
 	}
 	if err := h.Approvals().Check(changed); err == nil || !strings.Contains(err.Error(), "do not approve") {
 		t.Errorf("got %v, want a warning", err)

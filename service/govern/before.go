@@ -111,7 +111,8 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 }
 
 // unsignedHint explains why a call is stopped in the mode observe, or by a rule that the team has removed.
-const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: `bizra status` shows them."
+const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: " +
+	"`bizra status` shows them."
 
 // answerOnce decides about a call, and stores all that follows from the answer in one transaction.
 func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, error) {

@@ -20,11 +20,12 @@ const EventGateway = "model's answer"
 
 // Call is a tool call of any kind of agent.
 //
-// A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval. For
-// that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that is not the
-// hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none of these,
-// so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a proxy's ID
-// must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the CLI's Session.
+// A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval.
+// For that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that
+// is not the hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none
+// of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a
+// proxy's ID must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the
+// CLI's Session.
 type Call struct {
 	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
 	Session string    // the agent's id of its conversation or run
@@ -35,9 +36,12 @@ type Call struct {
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 
-	Declared   *guard.Declaration // what the developer says about the tool; may be nil. An entry in the home's tools.yaml replaces it
-	Definition string             // digest of the tool's definition, or ""; it is in the proof, and an approval ends if it changes
-	Writes     bool               // an annotation says that the tool writes; that can only add an effect
+	// Declared is what the developer says about the tool, or nil. An entry in the home's tools.yaml replaces it.
+	Declared *guard.Declaration
+
+	// Definition is a digest of the tool's definition, or "". It is in the proof, and an approval ends if it changes.
+	Definition string
+	Writes     bool // an annotation says that the tool writes; that can only add an effect
 
 	// The rest is optional, and changes no decision.
 	AgentVersion string
@@ -56,8 +60,8 @@ func ParseInput(text []byte) (pci.Value, error) {
 	return pci.Parse(text, pci.Limits{BytesMax: calltext.InputBytesMax, DepthMax: calltext.InputDepthMax})
 }
 
-// mayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an equal
-// id is a new call.
+// mayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an
+// equal id is a new call.
 func (c *Call) mayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
 
 // check returns an error if a call lacks a name, or if a name is too long for a proof.
@@ -70,7 +74,8 @@ func (c *Call) check() error {
 		c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions,
 	} {
 		if len(name) > calltext.IDBytesMax {
-			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed", name, len(name), calltext.IDBytesMax)
+			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed",
+				name, len(name), calltext.IDBytesMax)
 		}
 	}
 
@@ -86,7 +91,7 @@ type Decision struct {
 	Verdict effect.Verdict
 	Reason  string          // for the agent; "" with Allow
 	Warning string          // for the user, if the call could not be recorded
-	Rule    string          // name of the rule that is against the call, even if a person has approved it; "" if none is
+	Rule    string          // rule that is against the call, even if a person has approved it; "" if none is
 	Effects []effect.Effect // as the proof has them
 	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats
 	// the call.

@@ -72,17 +72,17 @@ func LoggedIn(data pci.Value) Logged {
 }
 
 // Compare returns the part of a record that differs from its proof, or "".
-func (g *Governor) Compare(r *store.LogLine, l Logged) string {
+func (g *Governor) Compare(record *store.LogLine, proof Logged) string {
 	switch {
-	case l.ID != r.ID || l.Digest != g.LogDigest(r):
+	case proof.ID != record.ID || proof.Digest != g.LogDigest(record):
 		return "call or decision"
-	case r.Approval == store.ApprovalClick && !l.Click:
+	case record.Approval == store.ApprovalClick && !proof.Click:
 		return "approval"
-	case r.Approval != "" && r.Approval != store.ApprovalClick && l.unsigned:
+	case record.Approval != "" && record.Approval != store.ApprovalClick && proof.unsigned:
 		return "approval"
-	case r.Result != "" && l.Result != "" && r.Result != l.Result:
+	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"
-	case r.Answer != nil && l.answer != "" && l.answer != answerDigest(r.Answer):
+	case record.Answer != nil && proof.answer != "" && proof.answer != answerDigest(record.Answer):
 		return "answer"
 	}
 	return ""

@@ -80,7 +80,7 @@ func process(t *testing.T, h *Governor, event string, at int) (out string, kille
 	}
 
 	if err != nil {
-		t.Errorf("%v: %s%s", err, o.String(), e.String())
+		t.Errorf("the hook ended with %v, want success: %s%s", err, o.String(), e.String())
 	}
 	return o.String(), false
 }
@@ -164,7 +164,7 @@ func TestAtOnce(t *testing.T) {
 				session, call := fmt.Sprintf("s%d", s), fmt.Sprintf("t%d-%d", s, c)
 				process(t, h, bashBefore(session, call, "ls"), 0)
 				if out, killed := process(t, h, bashAfter(session, call, "ls", wentWell), 3+c); !killed && out != "{}\n" {
-					t.Errorf("%s: %q", call, out)
+					t.Errorf("the result of %s got the answer %q, want no opinion", call, out)
 				}
 			})
 		}

@@ -154,7 +154,7 @@ func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []sec
 }
 
 // judgeRequest is like [Judge.judgeModel], but lets false alarms pass. The text says where the other secrets are.
-// It is not in the judgment, because the names of files must stay out of the ledger.
+// It is not in the decision, because the names of files must stay out of the ledger.
 func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (RuleDecision, string) {
 	judged := judge.judgeModel(request)
 	if len(judged.secrets) == 0 || judged.Verdict != effect.Deny || g.Config.Mode == settings.Observe {
@@ -235,7 +235,8 @@ func (m *ModelCall) placesOfSecrets() map[string]string {
 // No standing approval covers it, because the person must look at each value.
 func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAlarmKey, what, place string) Decision {
 	// The region checks a signature only if a rule asks for one.
-	ruled := judge.decide([]effect.Effect{{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}})
+	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
+	ruled := judge.decide([]effect.Effect{claim})
 	if ruled.Verdict != effect.Ask {
 		return Decision{Verdict: effect.Deny}
 	}

@@ -24,27 +24,46 @@ import (
 // not run. But the agent must still be able to work, because it often finds the fault. So a call that only reads and
 // that no rule forbids runs without a record. All other calls are denied, with an explanation.
 
-// WithoutHome decides about a call if [Open] has failed for the home dir. It applies the built-in rules.
-func WithoutHome(c *Call, dir string, fault error) Decision {
-	j := NewJudge(settings.DefaultPolicy()).Judge(liveCall(c, dir))
-	d := answerFault(c, &j, fault)
-	d.Rule = j.Rule
-	d.Effects = j.Effects
-	return d
+// afterFault answers a tool call whose attempt could not be stored, and tries to log that answer. This succeeds if only
+// the outbox is full.
+func (g *Governor) afterFault(ctx context.Context, att *attempt, fault error) Decision {
+	decision := answerFault(att.call, att.ruled, fault)
+	if g.Config.Mode == settings.Observe {
+		decision = Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + Explain(fault)}
+	}
+
+	// Only the user sees a warning. The agent must not learn this command, which would fail on a full disk.
+	if decision.Verdict == effect.Deny && att.ruled.Verdict == effect.Allow && !diskFull(fault) {
+		decision.Warning += ". Until this is fixed, `bizra hook mode observe` lets all calls run"
+	}
+
+	g.recordFault(ctx, att, decision.Verdict, fault)
+	return decision
 }
 
-func answerFault(c *Call, j *RuleDecision, fault error) Decision {
+// WithoutHome decides about a call if [Open] has failed for the home dir. It applies the built-in rules.
+func WithoutHome(c *Call, dir string, fault error) Decision {
+	ruled := NewJudge(settings.DefaultPolicy()).Judge(liveCall(c, dir))
+	decision := answerFault(c, &ruled, fault)
+	decision.Rule = ruled.Rule
+	decision.Effects = ruled.Effects
+	return decision
+}
+
+func answerFault(call *Call, ruled *RuleDecision, fault error) Decision {
 	why := Explain(fault)
 	switch {
-	case j.Verdict != effect.Allow:
-		return Decision{Verdict: effect.Deny, Reason: j.reason(), Warning: "bizra could not record this denial: " + why}
-	case onlyReads(c, j):
+	case ruled.Verdict != effect.Allow:
+		warning := "bizra could not record this denial: " + why
+		return Decision{Verdict: effect.Deny, Reason: ruled.reason(), Warning: warning}
+	case onlyReads(call, ruled):
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + why}
 	}
 
 	return Decision{
 		Verdict: effect.Deny,
-		Reason:  fmt.Sprintf("bizra cannot record this call, so it may not run: %s. Calls that only read still run, such as ls, cat and df. Tell the user.", why),
+		Reason: fmt.Sprintf("bizra cannot record this call, so it may not run: %s. "+
+			"Calls that only read still run, such as ls, cat and df. Tell the user.", why),
 		Warning: "bizra cannot record calls, so only those that read run: " + why,
 	}
 }
@@ -63,20 +82,21 @@ func Explain(fault error) string {
 
 // Tools and programs that change nothing. Each addition lets more calls run without a record.
 const (
-	readingTools    = "Read Grep Glob LS NotebookRead read_file read_many_files list_directory glob grep grep_search search_file_content view read list"
+	readingTools = "Read Grep Glob LS NotebookRead read_file read_many_files list_directory " +
+		"glob grep grep_search search_file_content view read list"
 	readingPrograms = "cat cd df du echo free grep head id ls ps pwd stat tail uname uptime wc which whoami"
 )
 
 // onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes
 // have none.
-func onlyReads(c *Call, j *RuleDecision) bool {
-	if slices.ContainsFunc(j.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
+func onlyReads(call *Call, ruled *RuleDecision) bool {
+	if slices.ContainsFunc(ruled.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
 		return false
 	}
 
-	command, isCommand := guard.Subject(c.Tool, calltext.Arguments(c.Input))
+	command, isCommand := guard.Subject(call.Tool, calltext.Arguments(call.Input))
 	if !isCommand {
-		return slices.Contains(strings.Fields(readingTools), c.Tool)
+		return slices.Contains(strings.Fields(readingTools), call.Tool)
 	}
 
 	command = strings.ReplaceAll(command, "&&", "|")
@@ -92,23 +112,6 @@ func onlyReads(c *Call, j *RuleDecision) bool {
 	}
 
 	return true
-}
-
-// afterFault answers a tool call whose attempt could not be stored, and tries to log that answer. This succeeds if only
-// the outbox is full.
-func (g *Governor) afterFault(ctx context.Context, att *attempt, fault error) Decision {
-	decision := answerFault(att.call, att.ruled, fault)
-	if g.Config.Mode == settings.Observe {
-		decision = Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + Explain(fault)}
-	}
-
-	// Only the user sees a warning. The agent must not learn this command, which would fail on a full disk.
-	if decision.Verdict == effect.Deny && att.ruled.Verdict == effect.Allow && !diskFull(fault) {
-		decision.Warning += ". Until this is fixed, `bizra hook mode observe` lets all calls run"
-	}
-
-	g.recordFault(ctx, att, decision.Verdict, fault)
-	return decision
 }
 
 // recordFault stores an attempt with the verdict that the agent gets because of a fault, as far as that is possible.

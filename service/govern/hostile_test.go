@@ -232,7 +232,7 @@ func FuzzEvent(f *testing.F) {
 			return
 		}
 
-		c := door.CallOf(e)
+		c := integration.CallOf(e)
 		r, j := h.judge(c, time.Now())
 		if line := r.Encode(); len(line) > store.LineBytesMax {
 			t.Fatalf("a record of %d bytes", len(line))

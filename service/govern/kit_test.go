@@ -278,17 +278,17 @@ func waiting(t testing.TB, h *Governor) int {
 	return n
 }
 
-// Door is the integration of agent CLIs; see TestMain.
-type Door struct {
+// Integration is the integration of agent CLIs; see TestMain.
+type Integration struct {
 	Run         func(context.Context, *Governor, Options) int
 	CallOf      func(*agentcli.Event) *Call
 	FindRefusal RefusalFinder
 }
 
-var door Door
+var integration Integration
 
-func RunTests(m *testing.M, d Door) {
-	door = d
+func RunTests(m *testing.M, d Integration) {
+	integration = d
 	if os.Getenv(crashAt) != "" {
 		os.Exit(crashing()) //nolint:forbidigo // here the test binary is the hook
 	}
@@ -307,7 +307,7 @@ type Options struct {
 // Run handles an event as a hook without a service does.
 func Run(ctx context.Context, o Options) int {
 	if o.Reached == nil {
-		return door.Run(ctx, nil, o)
+		return integration.Run(ctx, nil, o)
 	}
 	g, err := Open(o.Dir)
 	if err != nil {
@@ -316,7 +316,7 @@ func Run(ctx context.Context, o Options) int {
 	g.Store.Reached = o.Reached
 	g.outbox.SubmitTimeout = recordTimeout // a slow machine must reach all points too
 	g.recallTimeout = recordTimeout
-	return door.Run(ctx, g, o)
+	return integration.Run(ctx, g, o)
 }
 
 func eventFor(t testing.TB, text string) *Call {
@@ -325,7 +325,7 @@ func eventFor(t testing.TB, text string) *Call {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return door.CallOf(e)
+	return integration.CallOf(e)
 }
 
 // homeAt only names a folder, and creates nothing.

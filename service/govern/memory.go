@@ -40,7 +40,8 @@ const nameShownMax = 64
 // which the agent could otherwise take for instructions of the hook.
 func quoted(name string) string {
 	clipped := format.Clip(name, nameShownMax)
-	if clipped == name && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:/") == "" {
+	const usual = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:/"
+	if clipped == name && strings.Trim(name, usual) == "" {
 		return name
 	}
 	return strconv.QuoteToASCII(clipped)

@@ -75,12 +75,15 @@ type ModelAnswer struct {
 
 	FirstToken time.Time // zero if none arrived
 
-	Error        string // why the backend gave no answer, such as "status 429". It goes only to the log, and must not quote a key.
-	Interrupted  bool   // the answer began, but the client or the backend broke it off
-	Cut          bool   // a limit of tokens cut the answer or the prompt
-	BadArguments bool   // the arguments of a tool call are not valid JSON
+	// Error is why there is no answer, such as "status 429". It goes only to the log, and must not quote a key.
+	Error        string
+	Interrupted  bool // the answer began, but the client or the backend broke it off
+	Cut          bool // a limit of tokens cut the answer or the prompt
+	BadArguments bool // the arguments of a tool call are not valid JSON
 
-	Receipt       []byte // a peer's signed receipt as JSON, or nil; the region keeps it as an erasable text, up to [detached.TextBytesMax]
+	// Receipt is a peer's signed receipt as JSON, or nil. The region keeps it as an erasable text, up to
+	// [detached.TextBytesMax].
+	Receipt       []byte
 	ReceiptDigest string
 }
 
@@ -168,15 +171,16 @@ func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
 	att.line.Why = format.Clip(request.Why, calltext.CommandMax)
 	att.line.Observed = g.Config.Mode == settings.Observe && att.ruled.Verdict != effect.Allow
 
-	// The digest of the request would delay the first token, so it is computed with the answer. But if a rule is against
-	// the request, its first step may be submitted now, and it may have a secret.
+	// The digest of the request would delay the first token, so it is computed with the answer. But if a rule is
+	// against the request, its first step may be submitted now, and it may have a secret.
 	var input any = map[string]string{"tool": ToolModel}
 	if att.ruled.Verdict != effect.Allow {
 		input = recorded{Tool: ToolModel, Sealed: g.SaltedDigest(request.Request)}
 	}
 
 	const description = "A request of an agent to a model, as the gateway received it."
-	att.pending = g.pendingWithStep(att, outbox.Transition(outbox.StateComputing, "ask_model", "send", input, description))
+	first := outbox.Transition(outbox.StateComputing, "ask_model", "send", input, description)
+	att.pending = g.pendingWithStep(att, first)
 	att.pending.Key = modelKey
 	att.pending.Model = model
 	att.pending.Data.Meta.Inference = &wire.ModelMeta{Inference: *model}
@@ -223,7 +227,8 @@ func (m *ModelCall) asCall() (*Call, error) {
 		return nil, errors.New("a model call needs a session, a model and a tier")
 	}
 	if max(len(m.Session), len(m.API), len(m.Model), len(m.Backend), len(m.Weights)) > calltext.IDBytesMax {
-		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes", calltext.IDBytesMax)
+		return nil, fmt.Errorf("the name of a session, a model or a backend may have at most %d bytes",
+			calltext.IDBytesMax)
 	}
 
 	input, err := pci.FromGo(map[string]any{"model": m.Model, "backend": m.Backend, "tier": m.Tier})
@@ -239,7 +244,8 @@ func (m *ModelCall) asCall() (*Call, error) {
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
 func (j *Judge) judgeTier(tier string) RuleDecision {
-	sent := effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Local, Labels: effect.Labels("model-" + tier)}
+	label := effect.Labels("model-" + tier)
+	sent := effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Local, Labels: label}
 	if tier == TierPool {
 		sent.Where = effect.Remote
 	}
@@ -251,24 +257,24 @@ func (j *Judge) judgeTier(tier string) RuleDecision {
 }
 
 // judgeModel decides about a request. It also sends a secret, if it has one and a rule is against that.
-func (j *Judge) judgeModel(m *ModelCall) RuleDecision {
-	got := j.judgeTier(m.Tier)
-	sent := got.Effects[0]
+func (j *Judge) judgeModel(request *ModelCall) RuleDecision {
+	ruled := j.judgeTier(request.Tier)
+	sent := ruled.Effects[0]
 	leaked := sent
 	leaked.What = effect.Secret
-	if got.Verdict == effect.Deny || j.decide([]effect.Effect{leaked}).Verdict == effect.Allow {
-		return got
+	if ruled.Verdict == effect.Deny || j.decide([]effect.Effect{leaked}).Verdict == effect.Allow {
+		return ruled
 	}
-	if found, complete := secret.InJSON(m.Request); len(found) > 0 {
-		got = j.decide([]effect.Effect{sent, leaked})
-		got.Part = "a request with a secret (" + found[0].Kind + ") to the tier " + m.Tier
-		got.Message += " Each request repeats the conversation, so remove the secret from it, or start a new one."
+	if found, complete := secret.InJSON(request.Request); len(found) > 0 {
+		ruled = j.decide([]effect.Effect{sent, leaked})
+		ruled.Part = "a request with a secret (" + found[0].Kind + ") to the tier " + request.Tier
+		ruled.Message += " Each request repeats the conversation, so remove the secret from it, or start a new one."
 		if complete {
-			got.secrets = found
+			ruled.secrets = found
 		}
 	}
 
-	return got
+	return ruled
 }
 
 // decide applies the rules to effects that are sorted and distinct.
@@ -325,7 +331,9 @@ func (g *Governor) AfterModel(ctx context.Context, ticket *ModelTicket, answer M
 	event := &Call{Agent: ticket.call.Agent, Session: ticket.call.Session, Tool: ToolModel}
 	return g.report(context.WithoutCancel(ctx), event, func(ctx context.Context, current *Governor) error {
 		result := current.describeAnswer(ticket, &answer, facts)
-		err := g.Store.Update(ctx, func(tx *store.Tx) error { return current.finishModelCall(tx, ticket.pending, result) })
+		err := g.Store.Update(ctx, func(tx *store.Tx) error {
+			return current.finishModelCall(tx, ticket.pending, result)
+		})
 		if err != nil {
 			return err
 		}
@@ -433,7 +441,8 @@ func (g *Governor) finishModelCall(tx *store.Tx, pending *pendingCall, result *m
 
 	var steps []store.Step
 	if pending.forbidden() {
-		steps = []store.Step{pending.notEnforced("a request went to a model although a rule is against it", answer).Step()}
+		only := pending.notEnforced("a request went to a model although a rule is against it", answer)
+		steps = []store.Step{only.Step()}
 	} else {
 		steps = pending.stepsWith(answer)
 	}

@@ -19,7 +19,8 @@ import (
 
 // The monitor finds the calls of a turn that were noise. It records and warns, and never decides about a call.
 
-// Kinds of noise that an integration does not report. They are the values of [store.LogLine.Noise] and of meta.noise in a proof.
+// Kinds of noise that an integration does not report. They are the values of [store.LogLine.Noise] and of meta.noise in
+// a proof.
 const (
 	noiseRed      = "red output" // a check failed, although its command reported no failure
 	noiseRepeated = "repeated"   // an earlier call had the same input and the same result
@@ -35,16 +36,21 @@ const (
 
 // The words with which a command runs a check, and those with which it only shows a text. The first such word counts.
 const (
-	checkWords = " test tests pytest unittest jest vitest mocha rspec phpunit ctest tox nextest playwright e2e check typecheck lint eslint ruff mypy " +
+	checkWords = " test tests pytest unittest jest vitest mocha rspec phpunit ctest tox nextest playwright " +
+		"e2e check typecheck lint eslint ruff mypy " +
 		"pyright clippy vet tsc build compile verify validate ci make mvn mvnw gradle gradlew gotestsum "
-	viewerWords = " cat head tail less grep egrep rg ag sed awk jq find ls echo printf diff sort cut tee git gh glab curl log logs journalctl cd mkdir rm cp mv "
+	viewerWords = " cat head tail less grep egrep rg ag sed awk jq find ls echo printf diff sort cut tee " +
+		"git gh glab curl log logs journalctl cd mkdir rm cp mv "
 )
 
 // redLine matches how test runners, compilers and linters report a failure. Most hooks never need it.
 var redLine = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once
-	return regexp.MustCompile(`(?m)^(Output: )? *(--- FAIL|FAIL(ED|URES?)?\b|\(fail\)|not ok \d|error(\[E\d+\])?:|panic:|Traceback \(|(# |ℹ )fail [1-9]|\S+\.go:\d+:\d+: )|` +
-		`\b[1-9]\d* (fail|failed|failing|failures?)( *$|[,;|)]| in \d| \(| \|)|\b(Failed|Failures): +[1-9]|\([1-9]\d* errors?,|\bFound [1-9]\d* errors?\b|` +
-		`error TS\d+|:\d+: error:|BUILD FAIL|ERROR task failed|\bmake(\[\d+\])?: \*\*\*|npm (ERR!|error)|ELIFECYCLE|ERR_PNPM|Some tests failed|command not found`)
+	return regexp.MustCompile(`(?m)^(Output: )? *(--- FAIL|FAIL(ED|URES?)?\b|\(fail\)|not ok \d|` +
+		`error(\[E\d+\])?:|panic:|Traceback \(|(# |ℹ )fail [1-9]|\S+\.go:\d+:\d+: )|` +
+		`\b[1-9]\d* (fail|failed|failing|failures?)( *$|[,;|)]| in \d| \(| \|)|` +
+		`\b(Failed|Failures): +[1-9]|\([1-9]\d* errors?,|\bFound [1-9]\d* errors?\b|` +
+		`error TS\d+|:\d+: error:|BUILD FAIL|ERROR task failed|\bmake(\[\d+\])?: \*\*\*|` +
+		`npm (ERR!|error)|ELIFECYCLE|ERR_PNPM|Some tests failed|command not found`)
 })
 
 var colors = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
@@ -62,28 +68,39 @@ func isRed(command string, output []byte) bool {
 	return redLine().MatchString(lines.Replace(colors().ReplaceAllString(string(output), "")))
 }
 
+// runsCheck reports whether any part of a shell command runs a test, a build or a linter.
 func runsCheck(command string) (runs bool) {
 	if command == "" || len(command) > scannedBytesMax {
 		return false
 	}
-
 	file, err := syntax.NewParser().Parse(strings.NewReader(command), "")
 	if err != nil {
 		return false
 	}
 
-	syntax.Walk(file, func(n syntax.Node) bool {
-		if call, ok := n.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() != "test" { // the shell's own test
-			words := strings.FieldsFunc(command[call.Args[0].Pos().Offset():call.End().Offset()], func(r rune) bool {
-				return !unicode.IsLetter(r) && !unicode.IsDigit(r)
-			})
-			first := slices.IndexFunc(words, func(w string) bool { return strings.Contains(checkWords+viewerWords, " "+w+" ") }) //nolint:gocritic // the constant is the list
-			runs = runs || first >= 0 && strings.Contains(checkWords, " "+words[first]+" ")
+	syntax.Walk(file, func(node syntax.Node) bool {
+		// The program "test" is the shell's own, and runs no tests.
+		if call, ok := node.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() != "test" {
+			runs = runs || isCheck(command[call.Args[0].Pos().Offset():call.End().Offset()])
 		}
 		return !runs
 	})
-
 	return runs
+}
+
+// isCheck judges a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
+func isCheck(simple string) bool {
+	separates := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	for word := range strings.FieldsFuncSeq(simple, separates) {
+		listed := func(list string) bool { return strings.Contains(list, " "+word+" ") }
+		if listed(checkWords) {
+			return true
+		}
+		if listed(viewerWords) {
+			return false
+		}
+	}
+	return false
 }
 
 // observation is what the monitor keeps of a call and its result. A mark is a short digest.
@@ -94,37 +111,51 @@ type observation struct {
 	edit, undo  []byte // marks of an edit and of its opposite; nil for other calls
 }
 
-func observe(c *Call, res Result) observation {
-	var command, file, before, after string
-	for _, m := range c.Input.Members() {
-		switch name, text := strings.ToLower(m.Name), m.Value.String(); {
-		case m.Value.Kind() != pci.StringKind:
+func observe(call *Call, result Result) observation {
+	input := readToolInput(call.Input)
+	seen := observation{red: !result.Failed && isRed(input.command, result.Output)}
+	seen.failed = result.Failed || seen.red
+	if !seen.failed && input.before != input.after {
+		seen.edit = mark(nil, input.file, input.before, input.after)
+		seen.undo = mark(nil, input.file, input.after, input.before)
+	}
+
+	// Beside a shell command there is only its description, which an agent varies. Of other calls, all counts.
+	identity := input.command
+	if isShell := input.command != "" && input.file == ""; !isShell {
+		identity = call.Input.Canonical()
+	} else if !strings.HasPrefix(call.Tool, "mcp_") {
+		seen.command = input.command
+	}
+
+	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Folder, identity)
+	return seen
+}
+
+// toolInput has the arguments of a shell command or an edit, whatever a CLI calls them.
+type toolInput struct{ command, file, before, after string }
+
+func readToolInput(arguments pci.Value) (input toolInput) {
+	for _, field := range arguments.Members() {
+		name := strings.ToLower(field.Name)
+		text := field.Value.String()
+		switch {
+		case field.Value.Kind() != pci.StringKind:
 		case strings.HasPrefix(text, "*** Begin Patch"):
-			file, before, after = linesAfter(text, "*** "), linesAfter(text, "-"), linesAfter(text, "+")
+			input.file = linesAfter(text, "*** ")
+			input.before = linesAfter(text, "-")
+			input.after = linesAfter(text, "+")
 		case name == "command" || name == "cmd":
-			command = text
+			input.command = text
 		case strings.HasSuffix(name, "path"):
-			file = text
+			input.file = text
 		case strings.HasPrefix(name, "old"):
-			before = text
+			input.before = text
 		case strings.HasPrefix(name, "new"):
-			after = text
+			input.after = text
 		}
 	}
-
-	o := observation{red: !res.Failed && isRed(command, res.Output)}
-	o.failed = res.Failed || o.red
-	if !o.failed && before != after {
-		o.edit, o.undo = mark(nil, file, before, after), mark(nil, file, after, before)
-	}
-	if command == "" || file != "" { // beside a shell command there is only its description, which an agent varies
-		command = string(c.Input.AppendCanonical(nil))
-	} else if !strings.HasPrefix(c.Tool, "mcp_") {
-		o.command = command
-	}
-
-	o.call = mark(res.Output, c.Subagent, c.Tool, c.Folder, command)
-	return o
+	return input
 }
 
 func linesAfter(text, prefix string) string {
@@ -140,7 +171,9 @@ func linesAfter(text, prefix string) string {
 func mark(output []byte, texts ...string) []byte {
 	h := sha256.New()
 	h.Write(homefile.Marshal(texts))
-	for _, varies := range [...]string{"Wall time: ", "PGID: ", "shellId: "} { // some CLIs add such a number to each output
+
+	// Some CLIs add a number to each output that differs every time.
+	for _, varies := range [...]string{"Wall time: ", "PGID: ", "shellId: "} {
 		if before, after, found := bytes.Cut(output, []byte(varies)); found {
 			h.Write(before)
 			output = bytes.TrimLeft(after, "0123456789.")
@@ -176,5 +209,6 @@ func loopWarning(turn *store.Turn, tool string) string {
 	if turn.Same%loopCalls != 0 {
 		return ""
 	}
-	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. Unless it waits for something, another approach may help. Nothing was blocked.", quoted(tool), turn.Same)
+	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. "+
+		"Unless it waits for something, another approach may help. Nothing was blocked.", quoted(tool), turn.Same)
 }

@@ -159,7 +159,7 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 	} {
 		for _, command := range commands {
 			if got := j.CheckCommand(command, filepath.Join(user, "shop"), filepath.Join(user, "shop", "records")).Verdict; (got == effect.Allow) != allowed {
-				t.Errorf("%s: %s", command, got)
+				t.Errorf("%s gets %s, want it allowed: %v", command, got, allowed)
 			}
 		}
 	}

@@ -23,18 +23,18 @@ type pendingCall struct {
 	At         string          `json:"at"`
 	Agent      string          `json:"agent"`
 	Tool       string          `json:"tool"`
-	Input      string          `json:"input"`             // keyed digest, which shows whether another hook changed the input
-	Session    string          `json:"session,omitempty"` // session in the ledger, if it has the transition to computing already
+	Input      string          `json:"input"`             // keyed digest, which shows if another hook changes it
+	Session    string          `json:"session,omitempty"` // in the ledger, if that has the first step already
 	Call       string          `json:"call,omitempty"`    // the CLI's id of the call
 	Owner      string          `json:"owner,omitempty"`   // see [Governor.OwnCalls]
 	Transcript string          `json:"transcript,omitempty"`
 	Changed    bool            `json:"changed,omitempty"` // another hook changed the input
-	Overdue    bool            `json:"overdue,omitempty"` // the call is recorded without a result; see [Governor.recordOverdue]
+	Overdue    bool            `json:"overdue,omitempty"` // it has a record; see [Governor.recordOverdue]
 	Private    bool            `json:"private,omitempty"` // the result may have the words of a memory
 	Against    string          `json:"against,omitempty"` // rule that forbids the call
 	Data       outbox.StepData `json:"data"`              // data of the transition to computing
 
-	Request *approval.Request `json:"request,omitempty"` // if the call has used a signed approval; with the input only at the gateway
+	Request *approval.Request `json:"request,omitempty"` // whose signed approval the call has used
 	Gist    string            `json:"gist,omitempty"`    // only at the gateway; see [Governor.gist]
 
 	Model *client.Inference `json:"model,omitempty"` // only of a model call

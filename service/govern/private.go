@@ -1,6 +1,8 @@
 package govern
 
 import (
+	"bytes"
+	"cmp"
 	"maps"
 	"path"
 	"regexp"
@@ -32,25 +34,28 @@ func withoutMemories(tool string, arguments map[string]any) (map[string]any, boo
 	if guard.IsMemoryTool(tool) {
 		rest := map[string]any{}
 		for name, value := range arguments {
-			rest[name] = value
-			if name == "text" || name == "query" || strings.ContainsAny(string(homefile.Encode(value)), " ") {
-				rest[name] = withheldWords
+			// An agent may misname an argument, so every value of several words counts.
+			if name == "text" || name == "query" || bytes.ContainsRune(homefile.Encode(value), ' ') {
+				value = withheldWords
 			}
+			rest[name] = value
 		}
 		return rest, true
 	}
 
 	for _, name := range [...]string{"command", "cmd"} {
-		if command, _ := arguments[name].(string); strings.Contains(command, "memory") && memoryMention().MatchString(command) {
-			rest := maps.Clone(arguments)
-			rest[name] = withoutMemoryArguments(command)
-			if rest[name] != command {
-				delete(rest, "description") // it often repeats the words
-			}
-			return rest, true
+		command, _ := arguments[name].(string)
+		if !strings.Contains(command, "memory") || !memoryMention().MatchString(command) {
+			continue
 		}
-	}
 
+		rest := maps.Clone(arguments)
+		rest[name] = withoutMemoryArguments(command)
+		if rest[name] != command {
+			delete(rest, "description") // it often repeats the words
+		}
+		return rest, true
+	}
 	return arguments, false
 }
 
@@ -60,48 +65,64 @@ func withoutMemoryArguments(command string) string {
 	if len(command) > shell.ScriptBytesMax { // the guard reads no more either
 		return command
 	}
-
 	file, err := syntax.NewParser().Parse(shell.Source(command), "")
 	if err != nil {
 		return command
 	}
 
 	var texts []syntax.Node
-	collect := func(n syntax.Node) bool {
-		switch n.(type) {
+	syntax.Walk(file, func(node syntax.Node) bool {
+		for _, argument := range memoryArguments(node) {
+			texts = append(texts, plainParts(argument)...)
+		}
+		return true
+	})
+	slices.SortFunc(texts, func(a, b syntax.Node) int { return cmp.Compare(a.Pos().Offset(), b.Pos().Offset()) })
+
+	// Keep what is between the texts. The parser's offsets are not exact between backquotes, so they are clamped.
+	var kept []string
+	var from uint
+	clamp := func(at syntax.Pos) uint { return min(max(at.Offset(), from), uint(len(command))) }
+	for _, text := range texts {
+		kept = append(kept, command[from:clamp(text.Pos())])
+		from = clamp(text.End())
+	}
+	kept = append(kept, command[from:])
+	return strings.Join(kept, withheldWords)
+}
+
+// memoryArguments returns the words after `bizra memory` or `bizra --json memory`, if a node is such a command.
+func memoryArguments(node syntax.Node) []*syntax.Word {
+	call, ok := node.(*syntax.CallExpr)
+	if !ok || len(call.Args) < 2 || path.Base(call.Args[0].Lit()) != "bizra" {
+		return nil
+	}
+
+	words := call.Args[1:]
+	if words[0].Lit() == "--json" {
+		words = words[1:]
+	}
+	if len(words) == 0 || words[0].Lit() != "memory" {
+		return nil
+	}
+	return words[1:]
+}
+
+// plainParts returns the parts of a word that the shell does not expand or run.
+func plainParts(word *syntax.Word) (parts []syntax.Node) {
+	syntax.Walk(word, func(node syntax.Node) bool {
+		switch node.(type) {
 		case *syntax.Lit, *syntax.SglQuoted:
-			texts = append(texts, n)
+			parts = append(parts, node)
 		case *syntax.Word, *syntax.DblQuoted:
 			return true
 		}
 		return false
-	}
-
-	syntax.Walk(file, func(n syntax.Node) bool {
-		call, ok := n.(*syntax.CallExpr)
-		if !ok || len(call.Args) == 0 || path.Base(call.Args[0].Lit()) != "bizra" {
-			return true
-		}
-		if at := slices.IndexFunc(call.Args, func(w *syntax.Word) bool { return w.Lit() == "memory" }); at == 1 || at == 2 && call.Args[1].Lit() == "--json" {
-			for _, w := range call.Args[at+1:] {
-				syntax.Walk(w, collect)
-			}
-		}
-		return true
 	})
-
-	slices.SortFunc(texts, func(a, b syntax.Node) int { return int(a.Pos().Offset()) - int(b.Pos().Offset()) })
-	var kept []string
-	from := uint(0)
-	size := uint(len(command))
-	for _, n := range texts { // the parser's offsets are not exact between backquotes
-		kept = append(kept, command[from:min(max(n.Pos().Offset(), from), size)])
-		from = min(max(n.End().Offset(), from), size)
-	}
-	return strings.Join(append(kept, command[from:]), withheldWords)
+	return parts
 }
 
-// withholdMemories cuts the parts of a call that a judgment quotes, where a memory's words may begin.
+// withholdMemories cuts the parts of a call that a decision quotes, where a memory's words may begin.
 func (j *RuleDecision) withholdMemories() {
 	cut := func(part *string) {
 		if at := memoryMention().FindStringIndex(*part); at != nil {

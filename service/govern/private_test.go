@@ -37,8 +37,8 @@ func filesWith(t *testing.T, dir, word string) (found []string) {
 	return found
 }
 
-// TestNoDoorKeepsTheWordsOfAMemory has no region, so the outbox keeps all records.
-func TestNoDoorKeepsTheWordsOfAMemory(t *testing.T) {
+// TestNoIntegrationKeepsTheWordsOfAMemory has no region, so the outbox keeps all records.
+func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 	for _, c := range []struct {
 		tool, input string
 		kept        bool
@@ -113,7 +113,7 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 			Request: []byte(request),
 		})
 		if ticket == nil {
-			t.Fatal(d.Reason)
+			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Reason)
 		}
 
 		err := h.AfterModel(t.Context(), ticket, ModelAnswer{Body: []byte(`"a quokka"`)})

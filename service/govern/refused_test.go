@@ -24,11 +24,11 @@ func TestRefusedInTheCLI(t *testing.T) {
 	for call, person := range map[string]bool{"t1": true, "t2": false} {
 		before := strings.Replace(bashBefore("s1", call, "ls "+call), "/t.jsonl", transcript, 1)
 		if s := tell(t, h, before); s.decision() != "" {
-			t.Fatalf("%s: %+v", call, s)
+			t.Fatalf("the call %s gets %+v, want no opinion", call, s)
 		}
 
 		flush(t, h) // on a busy machine, the hook may have left the first call's record
-		if err := h.ResolveRefused(t.Context(), door.FindRefusal); err != nil || waiting(t, h) != 0 {
+		if err := h.ResolveRefused(t.Context(), integration.FindRefusal); err != nil || waiting(t, h) != 0 {
 			t.Errorf("%s has no result yet: %v, %d records", call, err, waiting(t, h))
 		}
 
@@ -45,7 +45,7 @@ func TestRefusedInTheCLI(t *testing.T) {
 		}
 
 		for range 2 { // the second one finds nothing
-			if err := h.ResolveRefused(t.Context(), door.FindRefusal); err != nil {
+			if err := h.ResolveRefused(t.Context(), integration.FindRefusal); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -39,7 +39,8 @@ func (g *Governor) ProjectName(folder string) string {
 
 // KeepProject stores the folder of a project on this machine, for [Governor.ProjectFolder].
 func (g *Governor) KeepProject(folder string) error {
-	return homefile.WriteOnce(g.Path(dirMemory, homefile.KeyOf(g.ProjectName(folder))+".folder"), []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
+	path := g.Path(dirMemory, homefile.KeyOf(g.ProjectName(folder))+".folder")
+	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
 }
 
 // ProjectFolder returns the folder of the project with a [Governor.ProjectName], or "" if this machine has not kept it.
@@ -51,9 +52,12 @@ func (g *Governor) ProjectFolder(name string) string {
 // repositoryOf returns the path of the .git of a folder's project. It need not exist.
 func repositoryOf(folder string) string {
 	git := filepath.Join(cmp.Or(settings.RealProject(folder), folder), ".git")
-	// The repository must point back to the worktree.
-	if own := pointsTo(git); filepath.Base(filepath.Dir(own)) == "worktrees" && pointsTo(filepath.Join(own, "gitdir")) == git {
-		git = filepath.Dir(filepath.Dir(own))
+
+	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any folder could claim that, so it must point back.
+	target := pointsTo(git)
+	worktrees := filepath.Dir(target)
+	if filepath.Base(worktrees) == "worktrees" && pointsTo(filepath.Join(target, "gitdir")) == git {
+		return filepath.Dir(worktrees)
 	}
 	return git
 }

@@ -111,7 +111,7 @@ func TestOneIDWithOtherInputs(t *testing.T) {
 	first, second := shellCall(t, "t1", "make a"), shellCall(t, "t1", "make b")
 	for _, c := range []*Call{first, shellCall(t, "t1", deniedCommand), second, first} {
 		if d := h.Before(t.Context(), c); (d.Verdict == effect.Allow) != (c == first || c == second) {
-			t.Errorf("%s: %+v", c.Input.AppendCanonical(nil), d)
+			t.Errorf("%s gets %+v, want that only make runs", c.Input.AppendCanonical(nil), d)
 		}
 	}
 

@@ -18,7 +18,7 @@ import (
 
 // A request may leave if the limits cover it together with three sums:
 //
-//   - What this home has recorded. The write that adds a record to the outbox also adds to the sums of its session and its day, and
+//   - What this home has recorded. A new record adds to the sums of its session and its day, and
 //     these stay when the record is submitted. So no sum depends on whether the region has a record yet.
 //   - What the owner's other agents have spent today, as the region said last.
 //   - The reservations of requests under way.
@@ -154,32 +154,37 @@ func (rs *reservations) held(session, today string) (sums budget.Limits) {
 
 // refusal returns a [*limitError] for the first limit that does not cover what a call needs, or nil.
 func (m *ModelCall) refusal(limits, used, held budget.Limits, needs budget.Amount, now time.Time) error {
-	for _, l := range settings.AllLimits() {
-		most := l.In(limits)
-		if most != 0 && l.OfCost && m.Price == nil && m.Tier != TierEdge {
-			return &limitError{
-				l.Name,
-				fmt.Sprintf("The constitution has the limit %s, and the price of model %s at backend %s is not known. Add it to models.yaml.", l.Name, m.Model, m.Backend),
-			}
-		}
-
-		if most == 0 || l.Part(needs) == 0 || l.In(used)+l.In(held)+l.Part(needs) <= most {
+	for _, limit := range settings.AllLimits() {
+		most := limit.In(limits)
+		if most == 0 { // it is not set
 			continue
 		}
 
-		ends := "A new session begins at 0."
-		if l.PerDay {
-			ends = "The sum of the day begins again at " + now.UTC().AddDate(0, 0, 1).Format(time.DateOnly) + " 00:00 UTC."
-		}
-		if l.Part(needs) > most {
-			ends = "Send less, or ask for a shorter answer with max_tokens."
+		// Only a model on this machine counts as free without a price.
+		if limit.OfCost && m.Price == nil && m.Tier != TierEdge {
+			reason := fmt.Sprintf("The constitution has the limit %s, and the price of model %s at backend %s "+
+				"is not known. Add it to models.yaml.", limit.Name, m.Model, m.Backend)
+			return &limitError{limit.Name, reason}
 		}
 
-		return &limitError{
-			l.Name,
-			fmt.Sprintf("The constitution's limit %s is %s, and this request may need %s. So far %s is used, and %s is reserved for requests under way. %s",
-				l.Name, l.Show(most), l.Show(l.Part(needs)), l.Show(l.In(used)), l.Show(l.In(held)), ends),
+		needed := limit.Part(needs)
+		if needed == 0 || limit.In(used)+limit.In(held)+needed <= most {
+			continue
 		}
+
+		advice := "A new session begins at 0."
+		if needed > most {
+			advice = "Send less, or ask for a shorter answer with max_tokens."
+		} else if limit.PerDay {
+			tomorrow := now.UTC().AddDate(0, 0, 1).Format(time.DateOnly)
+			advice = "The sum of the day begins again at " + tomorrow + " 00:00 UTC."
+		}
+
+		problem := fmt.Sprintf("The constitution's limit %s is %s, and this request may need %s. ",
+			limit.Name, limit.Show(most), limit.Show(needed))
+		sums := fmt.Sprintf("So far %s is used, and %s is reserved for requests under way. ",
+			limit.Show(limit.In(used)), limit.Show(limit.In(held)))
+		return &limitError{limit.Name, problem + sums + advice}
 	}
 	return nil
 }
@@ -234,21 +239,27 @@ func (g *Governor) readSpending(ctx context.Context, region *client.Client) erro
 	}
 
 	sums := regionSums{Day: store.DayOf(store.TimeText(time.Now()))}
-	for _, o := range page.Owners {
-		if len(o.Days) == 0 || store.DayOf(store.TimeText(o.Days[0].Day.Time())) < sums.Day { // a later day counts, because log time can be ahead
+	for _, owner := range page.Owners {
+		if len(owner.Days) == 0 {
 			continue
 		}
 
-		others := o.Days[0].Spent
-		for _, a := range o.Agents {
-			if own := a.Last.Spent; a.Last.Day == o.Days[0].Day && !homefile.Missing(g.Path(settings.DirKeys, a.AgentID+".key")) {
-				sums.Own = sums.Own.Plus(own)
-				others = budget.Amount{Tokens: max(others.Tokens-own.Tokens, 0), Cost: max(others.Cost-own.Cost, 0)}
-			}
+		// A later day counts as today, because the region's time can be ahead.
+		newest := owner.Days[0]
+		if store.DayOf(store.TimeText(newest.Day.Time())) < sums.Day {
+			continue
 		}
 
+		// An agent is of this home if its key is here.
+		others := newest.Spent
+		for _, agent := range owner.Agents {
+			if agent.Last.Day == newest.Day && !homefile.Missing(g.KeyPath(agent.AgentID)) {
+				sums.Own = sums.Own.Plus(agent.Last.Spent)
+				others.Tokens = max(others.Tokens-agent.Last.Spent.Tokens, 0)
+				others.Cost = max(others.Cost-agent.Last.Spent.Cost, 0)
+			}
+		}
 		sums.Others = higher(sums.Others, others)
 	}
-
 	return homefile.WriteJSON(g.Path(fileSpending), sums, false)
 }

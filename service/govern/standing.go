@@ -50,7 +50,8 @@ func (g *Governor) covers(standing *approval.StandingApproval, call *Call) bool 
 // judgeWithout returns a judge for the rules in force, except the one that a standing approval is for.
 func (g *Governor) judgeWithout(standing *approval.StandingApproval) *Judge {
 	isApproved := func(rule effect.Rule) bool {
-		return rule.Name == standing.Rule && rule.Decision == effect.Ask && settings.SameMatch(rule.Match, standing.Match)
+		return rule.Name == standing.Rule && rule.Decision == effect.Ask &&
+			settings.SameMatch(rule.Match, standing.Match)
 	}
 
 	policy, _ := g.PolicyOrDefault()

@@ -56,20 +56,20 @@ func (g *Governor) Status() (*HomeStatus, error) {
 // callsCounted is the number of calls in the statistics of a status.
 const callsCounted = 1000
 
-func (s *HomeStatus) count(h *Governor) error {
+func (s *HomeStatus) count(g *Governor) error {
 	var took []int64
-	for r, err := range h.Store.Records() {
+	for record, err := range g.Store.Records() {
 		if err != nil {
 			return err
 		}
 		if len(took) == callsCounted {
 			break
 		}
-		if r.Decision != "" {
-			s.Decisions[string(r.Decision)]++
-			took = append(took, r.Micros)
+		if record.Decision != "" {
+			s.Decisions[string(record.Decision)]++
+			took = append(took, record.Micros)
 		}
-		if r.Error != "" {
+		if record.Error != "" {
 			s.Errors++
 		}
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 // Begin returns what a new session should know: for the agent, the calls that were denied in the project's last
-// session, and notes; for the user, why the region does not accept records, and the notes that are new. An integration need not
-// call Begin.
+// session, and notes; for the user, why the region does not accept records, and the notes that are new. An integration
+// need not call Begin.
 func (g *Governor) Begin(ctx context.Context, session Session) (memory, warning string, err error) {
 	event := &Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
 	err = g.report(ctx, event, func(ctx context.Context, current *Governor) error {

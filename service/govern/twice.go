@@ -17,12 +17,12 @@ import (
 	"github.com/bizra/bizra/service/store"
 )
 
-// Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each judges it.
-// If the second one allows it, the first one's pending call is its only record. An agent may find a way to write the store, so only
-// the region can show that the first integration has used an approval.
+// Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each
+// judges it. If the second one allows it, the first one's pending call is its only record. An agent may find a way to
+// write the store, so only the region can show that the first integration has used an approval.
 
-// hasTool reports whether another integration's name of a tool is that of the call. A CLI and the proxy have their own names
-// for a server.
+// hasTool reports whether another integration's name of a tool is that of the call. A CLI and the proxy have their own
+// names for a server.
 func (c *Call) hasTool(other string) bool {
 	if other == c.Tool {
 		return true

@@ -16,13 +16,13 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// twoDoors returns a call as a hook sees it, and as a second integration does.
-func twoDoors(t *testing.T, door, tool string) (hook, second *Call) {
+// twoIntegrations returns a call as a hook sees it, and as a second integration does.
+func twoIntegrations(t *testing.T, integration, tool string) (hook, second *Call) {
 	t.Helper()
 	hook = callOf(t, "mcp__shop__"+tool, `{"amount":500}`)
 	hook.Agent, hook.Event = "claude-code", "PreToolUse"
 	second = new(*hook)
-	switch second.Event = "begin"; door {
+	switch second.Event = "begin"; integration {
 	case "named adapter":
 		second.Agent = "support-bot"
 	case "proxy":
@@ -37,27 +37,27 @@ func twoDoors(t *testing.T, door, tool string) (hook, second *Call) {
 	return hook, second
 }
 
-// TestTwoDoors passes calls through two Governors, as two processes would.
-func TestTwoDoors(t *testing.T) {
+// TestTwoIntegrations passes calls through two Governors, as two processes would.
+func TestTwoIntegrations(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
-	for _, door := range []string{"adapter", "named adapter", "proxy"} {
+	for _, integration := range []string{"adapter", "named adapter", "proxy"} {
 		h := newHome(t, n.URL)
-		succeed(t, h.Configure(func(c *settings.Config) { c.Name = settings.PlainName(door) }))
+		succeed(t, h.Configure(func(c *settings.Config) { c.Name = settings.PlainName(integration) }))
 		_, from := ledgerFrom(t, n, 0)
 		other := reopen(t, h)
 		attempt := func(tool string, hookFirst bool) (approval string) {
 			t.Helper()
-			a, b := twoDoors(t, door, tool)
-			if !hookFirst && door != "proxy" {
+			a, b := twoIntegrations(t, integration, tool)
+			if !hookFirst && integration != "proxy" {
 				a, b = b, a
 			}
 
 			d := h.Before(t.Context(), a)
-			if d.Verdict == effect.Allow || door != "proxy" {
+			if d.Verdict == effect.Allow || integration != "proxy" {
 				if second := other.Before(t.Context(), b); second.Verdict != d.Verdict || second.Approval != d.Approval {
-					t.Fatalf("%s, %s: the answers are %+v and %+v", door, tool, d, second)
+					t.Fatalf("%s, %s: the answers are %+v and %+v", integration, tool, d, second)
 				}
 			}
 
@@ -73,7 +73,7 @@ func TestTwoDoors(t *testing.T) {
 		succeed(t, err)
 		approve(t, n, h, w, true)
 		if attempt("refund", false) != "" || attempt("refund", true) == "" {
-			t.Errorf("%s: one approval must run one call", door)
+			t.Errorf("%s: one approval must run one call", integration)
 		}
 
 		succeed(t, h.End(t.Context(), Session{Agent: "claude-code", ID: "s"}), other.End(t.Context(), Session{
@@ -85,30 +85,30 @@ func TestTwoDoors(t *testing.T) {
 		wantRecords(t, h, 0, note, note, refund, refund+"done", refund)
 		proofs, _ := ledgerFrom(t, n, from)
 		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool { return p.to != outbox.StateValidated || p.name != pci.Success.String() }); len(ran) != 3 {
-			t.Errorf("%s: the ledger has %d results, want 3", door, len(ran))
+			t.Errorf("%s: the ledger has %d results, want 3", integration, len(ran))
 		}
 	}
 }
 
-// TestSecondDoorTrustsNoNote writes the first integration's note, as an agent might.
-func TestSecondDoorTrustsNoNote(t *testing.T) {
+// TestSecondIntegrationTrustsNoFile writes the first integration's note, as an agent might.
+func TestSecondIntegrationTrustsNoFile(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
 	h := newHome(t, n.URL)
-	hook, second := twoDoors(t, "proxy", "refund")
+	hook, second := twoIntegrations(t, "proxy", "refund")
 	hook.CanAsk = true
 	wantVerdict(t, h, "at the hook", hook, effect.Ask)
 	wantVerdict(t, h, "after a click", second, effect.Deny)
 
-	hook, second = twoDoors(t, "proxy", "refund")
+	hook, second = twoIntegrations(t, "proxy", "refund")
 	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), hook).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, true)
 	hook.CanAsk = true
 	wantVerdict(t, h, "a signed approval needs no click", hook, effect.Allow)
 	hook.CanAsk = false
-	wantVerdict(t, reopen(t, h), "the same door after a restart", hook, effect.Deny)
+	wantVerdict(t, reopen(t, h), "the same integration after a restart", hook, effect.Deny)
 	var first *pendingCall
 	att := h.newAttempt(second, time.Now())
 	change(t, h, func(tx *store.Tx) { first = h.findFirstIntegration(tx, att) })
@@ -136,7 +136,7 @@ func TestSecondDoorTrustsNoNote(t *testing.T) {
 
 func TestARepeatedIDHidesNoRun(t *testing.T) {
 	h := newHome(t, "http://127.0.0.1:1")
-	hook, second := twoDoors(t, "proxy", "note")
+	hook, second := twoIntegrations(t, "proxy", "note")
 	wantVerdict(t, h, "at the hook", hook, effect.Allow)
 	for range 3 {
 		wantVerdict(t, h, "at the proxy", second, effect.Allow)

@@ -92,7 +92,8 @@ func ReadBounded(path string) ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%w: %s is not a regular file", errUnusable, path) // reading a pipe would block until the CLI goes on without an answer
+		// Reading a pipe would block until the CLI goes on without an answer.
+		return nil, fmt.Errorf("%w: %s is not a regular file", errUnusable, path)
 	}
 	if info.Size() > BytesMax {
 		return nil, fmt.Errorf("%w: %s has %d bytes, at most %d", errUnusable, path, info.Size(), BytesMax)
@@ -110,7 +111,8 @@ func ReadOwn(path string) ([]byte, error) {
 	}
 	info, err := os.Stat(path)
 	if err == nil && info.Mode().Perm()&0o077 != 0 {
-		err = fmt.Errorf("%s can be read by others (mode %04o): if you created it, run `chmod 600 %s`; if it came with the project, remove it", path, info.Mode().Perm(), path)
+		err = fmt.Errorf("%s can be read by others (mode %04o): if you created it, run `chmod 600 %s`; "+
+			"if it came with the project, remove it", path, info.Mode().Perm(), path)
 	}
 	return data, err
 }

@@ -158,7 +158,8 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	}
 
 	known.Asked = time.Now()
-	_ = homefile.WriteJSON(o.admissionPath(agentID), known, known.Problem != "") // without the file, the next call asks again
+	isRefusal := known.Problem != ""
+	_ = homefile.WriteJSON(o.admissionPath(agentID), known, isRefusal) // without the file, the next call asks again
 	return known
 }
 

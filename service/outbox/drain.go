@@ -76,7 +76,7 @@ type submitter struct {
 }
 
 func (o *Outbox) newSubmitter(force bool) *submitter {
-	d := &submitter{
+	sub := &submitter{
 		Outbox:   o,
 		region:   o.Connect(),
 		force:    force,
@@ -86,28 +86,28 @@ func (o *Outbox) newSubmitter(force bool) *submitter {
 		recorded: map[string]bool{},
 	}
 	if policy, err := o.settings.Policy(); err == nil && policy.Region != "" {
-		d.policy = policy
+		sub.policy = policy
 	}
-	return d
+	return sub
 }
 
 // submitAll submits items until none is left. If some must wait, the error matches [ErrLater]. If the region refuses an
 // agent for now, that agent's items wait in their order, and those of other agents are submitted.
-func (d *submitter) submitAll(ctx context.Context) error {
-	clear(d.paused)
+func (sub *submitter) submitAll(ctx context.Context) error {
+	clear(sub.paused)
 	for {
-		earliestNext := time.Now().Add(d.interval)
+		earliestNext := time.Now().Add(sub.interval)
 
 		var next batch
-		err := d.store.View(func(tx *store.Tx) { next = d.gather(tx) })
+		err := sub.store.View(func(tx *store.Tx) { next = sub.gather(tx) })
 		if err == nil && len(next.queues) == 0 {
 			return next.held
 		}
 		if err == nil {
-			err = d.round(ctx, next)
+			err = sub.round(ctx, next)
 		}
 		if err != nil {
-			clear(d.queues) // they may be ahead of the store
+			clear(sub.queues) // they may be ahead of the store
 			return err
 		}
 
@@ -125,16 +125,16 @@ type batch struct {
 }
 
 // pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
-func (d *submitter) pauseFor(agent string, stored map[string]store.Pause) *pausedError {
-	if p := d.paused[agent]; p != nil {
+func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pausedError {
+	if p := sub.paused[agent]; p != nil {
 		return p
 	}
 
-	p := stored[agent]
-	if p.Denies && p.Terms != d.lastAdmission(agent).Terms { // a person may have ended the refusal
+	p := pauses[agent]
+	if p.Denies && p.Terms != sub.lastAdmission(agent).Terms { // a person may have ended the refusal
 		return nil
 	}
-	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !d.force {
+	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !sub.force {
 		return &pausedError{
 			until: p.Until,
 			why:   fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem),
@@ -145,71 +145,69 @@ func (d *submitter) pauseFor(agent string, stored map[string]store.Pause) *pause
 }
 
 // pause makes the items of an agent wait, or with "" all items.
-func (d *submitter) pause(agent string, why error, wait time.Duration) {
-	if d.paused[agent] == nil {
-		d.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
+func (sub *submitter) pause(agent string, why error, wait time.Duration) {
+	if sub.paused[agent] == nil {
+		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
 	}
 }
 
 // requestFailed begins the pauses after a request for some queues has failed as a whole.
-func (d *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
+func (sub *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
 	if !refusesRequests(err) {
-		d.pause("", err, wait)
+		sub.pause("", err, wait)
 		return
 	}
 
 	for _, queue := range queues {
-		d.deny(queue.agent, refusedRequest(err), false)
+		sub.deny(queue.agent, refusedRequest(err), false)
 	}
 }
 
 // withoutRefused returns the queues that are worth an attempt. It renews the pauses of the others.
-func (d *submitter) withoutRefused(ctx context.Context, queues []*sessionQueue, stored map[string]store.Pause) []*sessionQueue {
-	admissions := map[string]admission{}
-	var worth []*sessionQueue
-	for _, queue := range queues {
-		last := stored[queue.agent]
+func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
+	admissions := map[string]admission{} // so that the region is asked once about an agent
+	for _, queue := range next.queues {
+		last := next.pauses[queue.agent]
 		known, asked := admissions[queue.agent]
-		switch {
-		case asked:
-		case last.Denies:
-			known = d.askAgain(ctx, queue.agent)
-		default:
-			known = d.lastAdmission(queue.agent)
+		if !asked && last.Denies {
+			known = sub.askAgain(ctx, queue.agent)
+		} else if !asked {
+			known = sub.lastAdmission(queue.agent)
 		}
 		admissions[queue.agent] = known
 		queue.terms = known.Terms
 
+		// Under the same terms, a final refusal would only be repeated, and add another entry to the ledger.
 		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
-		if !last.Denies || !hopeless || d.force {
-			worth = append(worth, queue)
+		if !last.Denies || !hopeless || sub.force {
+			worthTrying = append(worthTrying, queue)
 			continue
 		}
 
-		d.paused[queue.agent] = &pausedError{
+		sub.paused[queue.agent] = &pausedError{
 			until:  time.Now().Add(pauseRefused),
 			why:    errors.New(known.problem(last)),
 			denies: true,
 			final:  last.Final,
 		}
 	}
-	return worth
+	return worthTrying
 }
 
 // gather chooses the work of the next round.
-func (d *submitter) gather(tx *store.Tx) batch {
+func (sub *submitter) gather(tx *store.Tx) batch {
 	// In a new store, other items have the same numbers.
-	if origin := tx.Origin(); origin != d.origin {
-		d.origin = origin
-		clear(d.queues)
+	if origin := tx.Origin(); origin != sub.origin {
+		sub.origin = origin
+		clear(sub.queues)
 	}
-	maps.DeleteFunc(d.queues, func(session string, queue *sessionQueue) bool {
+	maps.DeleteFunc(sub.queues, func(session string, queue *sessionQueue) bool {
 		return !tx.HasItems(queue.agent, session)
 	})
 
 	// The items of other agents may have kept this attempt going until a pause is over.
-	maps.DeleteFunc(d.paused, func(_ string, pause *pausedError) bool {
-		return !d.force && time.Now().After(pause.until)
+	maps.DeleteFunc(sub.paused, func(_ string, pause *pausedError) bool {
+		return !sub.force && time.Now().After(pause.until)
 	})
 
 	next := batch{pauses: tx.Pauses()}
@@ -217,7 +215,7 @@ func (d *submitter) gather(tx *store.Tx) batch {
 	var pausedAgents []string
 	var soonest time.Time
 	for _, agent := range agents {
-		pause := cmp.Or(d.pauseFor("", next.pauses), d.pauseFor(agent, next.pauses))
+		pause := cmp.Or(sub.pauseFor("", next.pauses), sub.pauseFor(agent, next.pauses))
 		if pause == nil {
 			continue
 		}
@@ -229,29 +227,29 @@ func (d *submitter) gather(tx *store.Tx) batch {
 	}
 
 	if len(pausedAgents) < len(agents) {
-		next.queues = d.load(tx, pausedAgents)
+		next.queues = sub.load(tx, pausedAgents)
 	}
 	return next
 }
 
 // load reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
 // for which those queues have envelopes, because their receipts may arrive in this round.
-func (d *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
+func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
 	var items, size int
 	var newestSigned uint64
 	for item := range tx.Items(pausedAgents...) {
-		full := items >= d.itemsMax || size >= roundBytesMax
+		full := items >= sub.itemsMax || size >= roundBytesMax
 		if full && item.Seq > newestSigned {
 			break
 		}
 
-		queue := d.queues[item.Session]
+		queue := sub.queues[item.Session]
 		inRound := slices.Contains(queues, queue)
 		if full && (!inRound || item.Seq > queue.newestSigned()) {
 			continue
 		}
 		if !inRound {
-			queue = d.emptyQueue(tx, item)
+			queue = sub.emptyQueue(tx, item)
 			queues = append(queues, queue)
 			newestSigned = max(newestSigned, queue.newestSigned())
 		}
@@ -266,12 +264,12 @@ func (d *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*session
 
 // emptyQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
 // where the last one stopped.
-func (d *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
-	queue := d.queues[item.Session]
+func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
+	queue := sub.queues[item.Session]
 	if queue == nil {
 		queue = &sessionQueue{session: item.Session}
 		queue.restore(tx.Chain(item.Session))
-		d.queues[item.Session] = queue
+		sub.queues[item.Session] = queue
 	}
 
 	queue.agent = item.Agent
@@ -280,17 +278,17 @@ func (d *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
 }
 
 // round submits the items of a batch once.
-func (d *submitter) round(ctx context.Context, next batch) error {
-	clear(d.recorded)
-	worthTrying := d.withoutRefused(ctx, next.queues, next.pauses)
-	ready := d.prepare(ctx, worthTrying)
+func (sub *submitter) round(ctx context.Context, next batch) error {
+	clear(sub.recorded)
+	worthTrying := sub.withoutRefused(ctx, next)
+	ready := sub.prepare(ctx, worthTrying)
 	for _, queue := range ready {
-		d.sign(queue)
+		sub.sign(queue)
 	}
 
 	// An envelope is on disk before it is sent. Otherwise its step could be signed again after a crash, and be
 	// recorded twice.
-	err := d.update(ctx, func(tx *store.Tx) {
+	err := sub.update(ctx, func(tx *store.Tx) {
 		for _, queue := range ready {
 			queue.save(tx)
 			tx.Sync()
@@ -300,29 +298,29 @@ func (d *submitter) round(ctx context.Context, next batch) error {
 		return err
 	}
 
-	answered := d.send(ctx, ready)
-	for agent := range d.recorded {
-		d.forgetRefusal(agent)
+	answered := sub.send(ctx, ready)
+	for agent := range sub.recorded {
+		sub.forgetRefusal(agent)
 	}
 
 	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
-	return d.update(ctx, func(tx *store.Tx) {
+	return sub.update(ctx, func(tx *store.Tx) {
 		for _, queue := range answered {
-			d.done += queue.deleteFinished(tx)
+			sub.done += queue.deleteFinished(tx)
 			queue.save(tx)
 		}
-		d.savePauses(tx, next)
+		sub.savePauses(tx, next)
 	})
 }
 
 // update changes the store, even if the context has ended.
-func (d *submitter) update(ctx context.Context, change func(*store.Tx)) error {
+func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
-	return d.store.Update(ctx, func(tx *store.Tx) error {
+	return sub.store.Update(ctx, func(tx *store.Tx) error {
 		// The change would delete other items, which have the same numbers.
-		if d.origin != "" && d.origin != tx.Origin() {
+		if sub.origin != "" && sub.origin != tx.Origin() {
 			return ErrReplaced
 		}
 		change(tx)
@@ -331,7 +329,7 @@ func (d *submitter) update(ctx context.Context, change func(*store.Tx)) error {
 }
 
 // savePauses stores the pauses that a round has begun or ended.
-func (d *submitter) savePauses(tx *store.Tx, done batch) {
+func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 	termsOf := map[string]string{"": ""}
 	for _, queue := range done.queues {
 		termsOf[queue.agent] = queue.terms
@@ -339,7 +337,7 @@ func (d *submitter) savePauses(tx *store.Tx, done batch) {
 
 	for agent, terms := range termsOf {
 		next := store.Pause{Agent: agent}
-		if begun := d.paused[agent]; begun != nil {
+		if begun := sub.paused[agent]; begun != nil {
 			next.Until = begun.until
 			next.Problem = format.Clip(begun.why.Error(), store.ErrorMax)
 			next.Denies = begun.denies
@@ -348,7 +346,7 @@ func (d *submitter) savePauses(tx *store.Tx, done batch) {
 		}
 
 		// Only a record in the ledger ends a denial. Going offline does not.
-		if last := done.pauses[agent]; last.Denies && !next.Denies && !d.recorded[agent] {
+		if last := done.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
 			last.Until = next.Until
 			next = last
 		}
@@ -357,32 +355,32 @@ func (d *submitter) savePauses(tx *store.Tx, done batch) {
 }
 
 // send sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
-func (d *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
+func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
 	var envelopes [][]byte
 	counts := make([]int, len(queues))
 	for i, queue := range queues {
 		// A service may have left more envelopes than a hook has time for.
 		links := queue.chain.Pending()
-		counts[i] = min(len(links), d.itemsMax*stepsPerItem)
+		counts[i] = min(len(links), sub.itemsMax*stepsPerItem)
 		for _, link := range links[:counts[i]] {
 			envelopes = append(envelopes, link.Submission)
 		}
 	}
 
-	d.store.Reached("before-send")
-	results, err := d.region.SubmitAll(ctx, envelopes)
-	d.store.Reached("sent")
+	sub.store.Reached("before-send")
+	results, err := sub.region.SubmitAll(ctx, envelopes)
+	sub.store.Reached("sent")
 
 	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
-	wait := d.pace.Submitted(err)
+	wait := sub.pace.Submitted(err)
 	if err != nil {
-		d.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
+		sub.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
 	}
 
 	for i, queue := range queues {
 		own := results[:min(counts[i], len(results))]
 		results = results[len(own):]
-		d.settle(queue, own)
+		sub.settle(queue, own)
 		if len(own) > 0 {
 			answered = append(answered, queue)
 		}
@@ -392,17 +390,17 @@ func (d *submitter) send(ctx context.Context, queues []*sessionQueue) (answered 
 
 // submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
 // then has its proofs.
-func (d *submitter) submit(ctx context.Context, item *work) error {
+func (sub *submitter) submit(ctx context.Context, item *work) error {
 	queue := &sessionQueue{session: item.Session, agent: item.Agent, items: []*work{item}}
 	for !item.finished {
-		if pause := cmp.Or(d.paused[""], d.paused[item.Agent]); pause != nil {
+		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
 			return pause
 		}
 
-		ready := d.prepare(ctx, []*sessionQueue{queue})
+		ready := sub.prepare(ctx, []*sessionQueue{queue})
 		if len(ready) > 0 {
-			d.sign(queue)
-			d.send(ctx, ready)
+			sub.sign(queue)
+			sub.send(ctx, ready)
 		}
 	}
 	if item.Problem != "" {
@@ -412,7 +410,7 @@ func (d *submitter) submit(ctx context.Context, item *work) error {
 	// The item with the call's result continues from this tip. Without it, that item asks the region.
 	queue.session = queue.name()
 	queue.Begun = nil
-	_ = d.update(ctx, queue.save)
+	_ = sub.update(ctx, queue.save)
 	return nil
 }
 

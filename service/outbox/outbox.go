@@ -22,6 +22,12 @@ const (
 	dirAdmissions = "admissions" // what the region said last about each agent
 )
 
+// ItemsMax is the most records that may wait in the outbox. When it is full, only calls that read may run.
+const ItemsMax = 10_000
+
+// ErrFull indicates that [ItemsMax] records wait.
+var ErrFull = errors.New("the outbox is full")
+
 // storeTimeout limits the wait for other writers of the store.
 const storeTimeout = 10 * time.Second
 
@@ -133,14 +139,9 @@ func (o *Outbox) RoomFor(agent string) error {
 		items, agentID, problem)
 }
 
-// ItemsMax is the most records that may wait in the outbox. When it is full, only calls that read may run.
-const ItemsMax = 10_000
-
-// ErrFull indicates that [ItemsMax] records wait.
-var ErrFull = errors.New("the outbox is full")
-
 func fullOutbox(n int) error {
-	return fmt.Errorf("%w: %d records wait to be submitted: `bizra status` says why the region does not take them, and what to do", ErrFull, n)
+	return fmt.Errorf("%w: %d records wait to be submitted: "+
+		"`bizra status` says why the region does not take them, and what to do", ErrFull, n)
 }
 
 // SessionOf returns the id of a turn's session in the ledger.
@@ -161,11 +162,11 @@ func (o *Outbox) SessionPrefix(purpose string) string {
 // SubmitStep submits one step in a new session, ahead of all that waits, and returns the region's decision about it.
 // The error matches [ErrLater] if the region has not decided.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
-	d := o.newSubmitter(true)
-	defer d.region.Close()
+	sub := o.newSubmitter(true)
+	defer sub.region.Close()
 
 	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Steps: []store.Step{step}}
-	if err := d.submit(ctx, &work{Item: item, unstored: true}); err != nil {
+	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
 		return store.Proof{}, err
 	}
 	return item.Proofs[0], nil

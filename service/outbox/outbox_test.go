@@ -32,8 +32,8 @@ func newOutbox(t testing.TB) *Outbox {
 // TestPause checks that an item waits for a while if no node answered.
 func TestPause(t *testing.T) {
 	o := newOutbox(t)
-	d := o.newSubmitter(false)
-	defer d.region.Close()
+	sub := o.newSubmitter(false)
+	defer sub.region.Close()
 	succeed(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.EndTurn(tx, tx.Turn("s"), "a.b") }))
 
 	began := time.Now()
@@ -47,9 +47,9 @@ func TestPause(t *testing.T) {
 	// A pause of a year comes from a wrong clock.
 	for length, obeyed := range map[time.Duration]bool{PauseMax: true, 365 * 24 * time.Hour: false} {
 		pause.Until = time.Now().Add(length)
-		succeed(t, d.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
+		succeed(t, sub.update(t.Context(), func(tx *store.Tx) { tx.PutPause(pause) }))
 
-		err := d.submitAll(t.Context())
+		err := sub.submitAll(t.Context())
 		if !errors.Is(err, ErrLater) || strings.Contains(err.Error(), "waits another") != obeyed {
 			t.Errorf("with a pause of %v: %v, want it obeyed: %v", length, err, obeyed)
 		}

@@ -43,5 +43,6 @@ func backOff(failures *int, err error) time.Duration {
 		return 0
 	}
 	*failures++
-	return pauseUnreachable + periodic.Jitter(periodic.Backoff(pauseUnreachable, pauseUnreachableMax, *failures)-pauseUnreachable)
+	longest := periodic.Backoff(pauseUnreachable, pauseUnreachableMax, *failures)
+	return pauseUnreachable + periodic.Jitter(longest-pauseUnreachable)
 }

@@ -33,14 +33,14 @@ type sessionQueue struct {
 // chainState is what the store keeps of a queue.
 type chainState struct {
 	Tip      client.Tip               `json:"tip"`
-	Renamed  string                   `json:"renamed,omitempty"`   // session that continues this one; see [queue.rename]
-	Outdated bool                     `json:"outdated,omitempty"`  // the tip and the policy must be read from the region
+	Renamed  string                   `json:"renamed,omitempty"`   // session that continues this one
+	Outdated bool                     `json:"outdated,omitempty"`  // tip and policy must be read from the region
 	ClaimMax float64                  `json:"claim_max,omitempty"` // snr_score that the agent may claim; 0 if unknown
 	Begun    map[uint64][]store.Proof `json:"begun,omitempty"`     // results of the first steps of unfinished items
 	Signed   []signedStep             `json:"signed,omitempty"`    // envelopes that may have been sent
 	Signer   string                   `json:"signer,omitempty"`    // identifies the key that signed them
 
-	Tries    int      `json:"tries,omitempty"`    // rounds whose steps had to be signed again, since the last finished item
+	Tries    int      `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
 	Replaced []uint64 `json:"replaced,omitempty"` // items that get a stand-in
 	Retreat  retreat  `json:"retreat,omitempty"`
 }
@@ -72,8 +72,8 @@ const (
 
 func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
 
-// rename continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent can
-// open it first.
+// rename continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent
+// can open it first.
 func (queue *sessionQueue) rename(prefix string) {
 	queue.Renamed = prefix + store.NewID()
 	queue.chain.Reset(client.Tip{})
@@ -105,35 +105,66 @@ func (queue *sessionQueue) newestSigned() (seq uint64) {
 	return seq
 }
 
+// deleteFinished moves the finished items from the outbox to the log, and returns their number.
+func (queue *sessionQueue) deleteFinished(tx *store.Tx) (deleted int) {
+	for _, item := range queue.items {
+		if !item.finished {
+			continue
+		}
+		if item.Record != "" {
+			tx.Log(&store.LogLine{ID: item.Record, Proofs: item.Proofs})
+		}
+		tx.DeleteItem(item.Seq)
+		delete(queue.Begun, item.Seq)
+		deleted++
+	}
+	return deleted
+}
+
+// save stores the chain for [sessionQueue.restore], or forgets it if the session is over.
+func (queue *sessionQueue) save(tx *store.Tx) {
+	queue.Tip = queue.chain.Tip()
+	if queue.Tip.State == StateTerminated && !tx.HasItems(queue.agent, queue.session) {
+		tx.DeleteChain(queue.session)
+		return
+	}
+
+	queue.Signed = nil
+	for _, link := range queue.chain.Pending() {
+		queue.Signed = append(queue.Signed, signedStep{link.ID, link.Submission})
+	}
+	tx.PutChain(queue.session, homefile.Encode(&queue.chainState))
+}
+
 // prepare reads from the region what the queues need for signing. It returns those that need not wait.
-func (d *submitter) prepare(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
-	if err := d.readRegion(ctx, queues); err != nil {
-		wait := d.pace.Submitted(err)
-		d.requestFailed(queues, err, wait)
+func (sub *submitter) prepare(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
+	if err := sub.readRegion(ctx, queues); err != nil {
+		wait := sub.pace.Submitted(err)
+		sub.requestFailed(queues, err, wait)
 		return nil
 	}
 
-	isPaused := func(queue *sessionQueue) bool { return d.paused[queue.agent] != nil }
+	isPaused := func(queue *sessionQueue) bool { return sub.paused[queue.agent] != nil }
 	return slices.DeleteFunc(slices.Clone(queues), isPaused)
 }
 
-func (d *submitter) readRegion(ctx context.Context, queues []*sessionQueue) error {
+func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) error {
 	anyOutdated := slices.ContainsFunc(queues, func(queue *sessionQueue) bool { return queue.Outdated })
-	if d.policy == nil || anyOutdated {
-		policy, err := d.settings.Refresh(ctx)
+	if sub.policy == nil || anyOutdated {
+		policy, err := sub.settings.Refresh(ctx)
 		if err != nil {
 			return err
 		}
-		d.policy = policy
+		sub.policy = policy
 	}
 
 	for _, queue := range queues {
 		if queue.Outdated {
-			if err := d.readTip(ctx, queue); err != nil {
+			if err := sub.readTip(ctx, queue); err != nil {
 				return err
 			}
 		}
-		if err := d.awaitClaim(ctx, queue); err != nil {
+		if err := sub.awaitClaim(ctx, queue); err != nil {
 			return err
 		}
 	}
@@ -141,8 +172,8 @@ func (d *submitter) readRegion(ctx context.Context, queues []*sessionQueue) erro
 }
 
 // readTip continues a queue without envelopes from where the region says that its session stands.
-func (d *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
-	s, err := d.region.Session(ctx, queue.name())
+func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
+	session, err := sub.region.Session(ctx, queue.name())
 	switch {
 	case errors.Is(err, client.ErrNotFound):
 		queue.chain.Reset(client.Tip{})
@@ -150,12 +181,12 @@ func (d *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 		queue.rename(queue.session + ".")
 	case err != nil:
 		return err
-	case s.Opener != queue.agent: // another agent has guessed the id
+	case session.Opener != queue.agent: // another agent has guessed the id
 		queue.rename(queue.session + ".")
-	case len(s.Tips) == 0:
+	case len(session.Tips) == 0:
 		queue.chain.Reset(client.Tip{State: StateTerminated})
 	default:
-		queue.chain.Reset(s.Tips[0])
+		queue.chain.Reset(session.Tips[0])
 	}
 
 	queue.Outdated = false
@@ -164,12 +195,12 @@ func (d *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 
 // awaitClaim delays an agent until its record allows the snr_score in its proofs. The region refuses a higher claim,
 // and a lower one does not pass FATE. Either refusal would make the record worse.
-func (d *submitter) awaitClaim(ctx context.Context, queue *sessionQueue) error {
+func (sub *submitter) awaitClaim(ctx context.Context, queue *sessionQueue) error {
 	if !queue.mayNotClaim() {
 		return nil
 	}
 
-	a, err := d.region.Agent(ctx, queue.agent)
+	agent, err := sub.region.Agent(ctx, queue.agent)
 	if errors.Is(err, client.ErrNotFound) || lacksToken(err) { // only a receipt can tell the limit
 		queue.ClaimMax = 0
 		return nil
@@ -177,8 +208,10 @@ func (d *submitter) awaitClaim(ctx context.Context, queue *sessionQueue) error {
 	if err != nil {
 		return err
 	}
-	if most := a.ClaimAt(time.Now()); most < client.SNRScoreDefault {
-		d.pause(queue.agent, fmt.Errorf("agent %s may claim an snr_score of %.4f at most, and proofs claim %v: the limit rises every minute", queue.agent, most, client.SNRScoreDefault), pauseRefused)
+	if most := agent.ClaimAt(time.Now()); most < client.SNRScoreDefault {
+		why := fmt.Errorf("agent %s may claim an snr_score of %.4f at most, and proofs claim %v: "+
+			"the limit rises every minute", queue.agent, most, client.SNRScoreDefault)
+		sub.pause(queue.agent, why, pauseRefused)
 		return nil
 	}
 
@@ -190,14 +223,14 @@ func (d *submitter) awaitClaim(ctx context.Context, queue *sessionQueue) error {
 var errNoRoom = errors.New("the chain has no room")
 
 // sign signs as many steps of a queue as its chain has room for.
-func (d *submitter) sign(queue *sessionQueue) {
+func (sub *submitter) sign(queue *sessionQueue) {
 	if queue.chain.Room() == 0 {
 		return
 	}
 
-	key, err := d.settings.Key(queue.agent)
+	key, err := sub.settings.Key(queue.agent)
 	if err != nil {
-		d.deny(queue.agent, unusableKey(err), false)
+		sub.deny(queue.agent, unusableKey(err), false)
 		return
 	}
 	queue.Signer = signerOf(key)
@@ -206,7 +239,7 @@ func (d *submitter) sign(queue *sessionQueue) {
 	case queue.Retreat == retreatDue:
 		// The session's id may be the cause of the refusals, so the new one has nothing of it.
 		queue.Retreat = retreatDone
-		queue.rename(d.SessionPrefix("continued"))
+		queue.rename(sub.SessionPrefix("continued"))
 	case queue.chain.Tip().State == StateTerminated:
 		// Somebody else ended the session, or the end of its turn overtook a denial.
 		queue.rename(queue.session + ".")
@@ -217,36 +250,37 @@ func (d *submitter) sign(queue *sessionQueue) {
 	slices.SortStableFunc(items, func(a, b *work) int { return len(b.Proofs) - len(a.Proofs) })
 
 	for _, item := range items {
-		if err := d.signItem(queue, item, key); err != nil {
-			d.signingFailed(queue, item, err)
+		if err := sub.signItem(queue, item, key); err != nil {
+			sub.signingFailed(queue, item, err)
 			return
 		}
 	}
 }
 
-func (d *submitter) signingFailed(queue *sessionQueue, item *work, err error) {
+func (sub *submitter) signingFailed(queue *sessionQueue, item *work, err error) {
 	switch {
 	case len(queue.chain.Pending()) > 0:
 		// If the item is at fault, a later round replaces it, when none of its steps is in flight.
 	case slices.Contains(queue.Replaced, item.Seq):
-		d.escalate(queue, item, err, false)
+		sub.escalate(queue, item, err, false)
 	default:
-		d.replace(queue, item, err)
+		sub.replace(queue, item, err)
 	}
 }
 
 // signItem signs the undecided steps of an item, or its stand-in.
-func (d *submitter) signItem(queue *sessionQueue, item *work, key *pci.PrivateKey) error {
-	signer := itemSigner{submitter: d, queue: queue, item: item, key: key}
+func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.PrivateKey) error {
+	signer := itemSigner{submitter: sub, queue: queue, item: item, key: key}
 	if slices.Contains(queue.Replaced, item.Seq) {
 		return signer.addStep(stepStandIn, standIn(item.Item), false)
 	}
 
 	if len(item.Proofs) >= len(item.Steps) {
-		return fmt.Errorf("it has no steps that this program can read: its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
+		return fmt.Errorf("it has no steps that this program can read: "+
+			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
 	}
 	for n := len(item.Proofs); n < len(item.Steps); n++ {
-		denied := denies(d.policy, item.Steps[n])
+		denied := denies(sub.policy, item.Steps[n])
 		if err := signer.addStep(n, item.Steps[n], denied); err != nil || denied { // a refused call has no result
 			return err
 		}
@@ -341,35 +375,4 @@ func denies(p *settings.Policy, s store.Step) bool {
 	}
 	verdict := effect.Decide(p.Rules, call.Effects).Verdict
 	return verdict == effect.Deny || (verdict == effect.Ask && call.Approval == "")
-}
-
-// deleteFinished moves the finished items from the outbox to the log, and returns their number.
-func (queue *sessionQueue) deleteFinished(tx *store.Tx) (deleted int) {
-	for _, item := range queue.items {
-		if !item.finished {
-			continue
-		}
-		if item.Record != "" {
-			tx.Log(&store.LogLine{ID: item.Record, Proofs: item.Proofs})
-		}
-		tx.DeleteItem(item.Seq)
-		delete(queue.Begun, item.Seq)
-		deleted++
-	}
-	return deleted
-}
-
-// save stores the chain for [sessionQueue.restore], or forgets it if the session is over.
-func (queue *sessionQueue) save(tx *store.Tx) {
-	queue.Tip = queue.chain.Tip()
-	if queue.Tip.State == StateTerminated && !tx.HasItems(queue.agent, queue.session) {
-		tx.DeleteChain(queue.session)
-		return
-	}
-
-	queue.Signed = nil
-	for _, link := range queue.chain.Pending() {
-		queue.Signed = append(queue.Signed, signedStep{link.ID, link.Submission})
-	}
-	tx.PutChain(queue.session, homefile.Encode(&queue.chainState))
 }

@@ -24,6 +24,34 @@ const (
 	pauseFault       = 10 * time.Second // after any other error
 )
 
+// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
+type Callbacks struct {
+	Tidy      func()      // before each reading of the constitution, about once a minute
+	Refreshed func()      // after the constitution was read
+	Report    func(error) // with an error when something fails, and with nil when it works again
+}
+
+// Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
+// submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
+func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
+	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
+		wakeup, err := o.openWakeup()
+		if err != nil {
+			return err
+		}
+
+		var listener sync.WaitGroup
+		defer listener.Wait()
+		listener.Go(func() { listen(wakeup, o.wake) })
+
+		o.Served.Store(true)
+		defer o.Served.Store(false)
+
+		sub.serve(ctx, service)
+		return wakeup.Close() // this ends listen
+	})
+}
+
 // drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [homefile.Lock].
 func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
 	lock, err := homefile.Lock(ctx, o.settings.Path(LockDrain), poll)
@@ -32,9 +60,9 @@ func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use 
 	}
 	defer lock.Close()
 
-	d := o.newSubmitter(force)
-	defer d.region.Close()
-	return use(d)
+	sub := o.newSubmitter(force)
+	defer sub.region.Close()
+	return use(sub)
 }
 
 // roundInterval lets the calls of a busy agent share a request and its three syncs. The first call after a pause does
@@ -42,20 +70,20 @@ func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use 
 const roundInterval = 50 * time.Millisecond
 
 // serve submits the outbox whenever there are new items, and when a pause ends.
-func (d *submitter) serve(ctx context.Context, service Callbacks) {
-	d.interval = roundInterval
+func (sub *submitter) serve(ctx context.Context, service Callbacks) {
+	sub.interval = roundInterval
 	failed := false
 	var nextRefresh time.Time
 	for {
 		var err error
-		d.force = false
+		sub.force = false
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
-			_ = d.store.Scrub(ctx) // the next one tries again
-			nextRefresh, err = d.refresh(ctx, service)
+			_ = sub.store.Scrub(ctx) // the next one tries again
+			nextRefresh, err = sub.refresh(ctx, service)
 		}
 
-		if submitErr := d.submitAll(ctx); submitErr != nil {
+		if submitErr := sub.submitAll(ctx); submitErr != nil {
 			err = submitErr
 		}
 		if ctx.Err() != nil {
@@ -68,27 +96,27 @@ func (d *submitter) serve(ctx context.Context, service Callbacks) {
 
 		select {
 		case <-ctx.Done():
-		case <-d.wake:
+		case <-sub.wake:
 		case <-time.After(min(time.Until(nextRefresh), pauseOf(err))):
 		}
 	}
 }
 
 // refresh reads the constitution, and returns when to do so again.
-func (d *submitter) refresh(ctx context.Context, service Callbacks) (next time.Time, err error) {
-	policy, err := d.settings.Refresh(ctx)
-	wait, backOnline := d.pace.Refreshed(err)
+func (sub *submitter) refresh(ctx context.Context, service Callbacks) (next time.Time, err error) {
+	policy, err := sub.settings.Refresh(ctx)
+	wait, backOnline := sub.pace.Refreshed(err)
 	if err == nil {
 		// A new constitution may have lifted the limit that records wait for.
-		changed := d.policy != nil && d.policy.Hash != policy.Hash
-		d.force = backOnline || changed
-		d.policy = policy
+		changed := sub.policy != nil && sub.policy.Hash != policy.Hash
+		sub.force = backOnline || changed
+		sub.policy = policy
 		service.Refreshed()
 		return time.Now().Add(wait), nil
 	}
 
 	// A laptop is often offline, and then its tunnel answers with a problem. The copy stays in force.
-	if _, answered := errors.AsType[*client.Problem](err); answered && d.policy != nil {
+	if _, answered := errors.AsType[*client.Problem](err); answered && sub.policy != nil {
 		return time.Now().Add(wait), nil
 	}
 	return time.Now().Add(pauseUnreachable), err
@@ -150,9 +178,9 @@ func (o *Outbox) SubmitNow(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, o.SubmitTimeout)
 	defer cancel()
 
-	err := o.drain(ctx, 0, false, func(d *submitter) error {
-		d.itemsMax = hookItemsMax
-		err := d.submitAll(ctx)
+	err := o.drain(ctx, 0, false, func(sub *submitter) error {
+		sub.itemsMax = hookItemsMax
+		err := sub.submitAll(ctx)
 		if err == nil && o.settings.Config.Record == settings.RecordFull {
 			_ = o.store.Scrub(ctx) // the next one tries again
 		}
@@ -174,9 +202,9 @@ func (o *Outbox) SubmitNow(ctx context.Context) error {
 func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 	o.wakeService()
 	for {
-		err = o.drain(ctx, 0, true, func(d *submitter) error {
-			err := d.submitAll(ctx)
-			submitted = d.done
+		err = o.drain(ctx, 0, true, func(sub *submitter) error {
+			err := sub.submitAll(ctx)
+			submitted = sub.done
 			_ = o.store.Scrub(ctx) // the next one tries again
 			return err
 		})
@@ -195,32 +223,4 @@ func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, homefile.ErrBusy, err)
 		}
 	}
-}
-
-// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
-type Callbacks struct {
-	Tidy      func()      // before each reading of the constitution, about once a minute
-	Refreshed func()      // after the constitution was read
-	Report    func(error) // with an error when something fails, and with nil when it works again
-}
-
-// Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
-// submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
-func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
-	return o.drain(ctx, drainLockPoll, false, func(d *submitter) error {
-		wakeup, err := o.openWakeup()
-		if err != nil {
-			return err
-		}
-
-		var listener sync.WaitGroup
-		defer listener.Wait()
-		listener.Go(func() { listen(wakeup, o.wake) })
-
-		o.Served.Store(true)
-		defer o.Served.Store(false)
-
-		d.serve(ctx, service)
-		return wakeup.Close() // this ends listen
-	})
 }

@@ -29,128 +29,131 @@ import (
 
 // settle takes the region's results for the first envelopes of a queue. It finishes items, and begins a pause if one is
 // needed.
-func (d *submitter) settle(queue *sessionQueue, results []client.ProofResult) {
+func (sub *submitter) settle(queue *sessionQueue, results []client.ProofResult) {
 	var died error // why the first envelope that must be signed again was refused
 	diedWithEntry := false
-	for _, s := range queue.chain.Take(results, time.Now()) {
-		if s.Receipt != nil && s.Receipt.Agent != nil {
-			queue.ClaimMax = s.Receipt.Agent.ClaimMax
+	for _, settled := range queue.chain.Take(results, time.Now()) {
+		if settled.Receipt != nil && settled.Receipt.Agent != nil {
+			queue.ClaimMax = settled.Receipt.Agent.ClaimMax
 		}
 
-		at := slices.IndexFunc(queue.items, func(item *work) bool { return item.Seq == s.ID.Seq && !item.finished })
-		if at < 0 || s.Follows {
+		isItsItem := func(item *work) bool { return item.Seq == settled.ID.Seq && !item.finished }
+		at := slices.IndexFunc(queue.items, isItsItem)
+		if at < 0 || settled.Follows {
 			continue
 		}
 
-		code, refusal := refusalOf(s.ProofResult)
-		switch s.Status {
+		code, refusal := refusalOf(settled.ProofResult)
+		switch settled.Status {
 		case client.Dead:
 			died = cmp.Or(died, refusal)
-			diedWithEntry = diedWithEntry || (s.Receipt != nil && s.Receipt.Index != nil)
+			diedWithEntry = diedWithEntry || (settled.Receipt != nil && settled.Receipt.Index != nil)
 		case client.Undecided:
-			d.settleUndecided(queue, s.ProofResult, code, refusal)
+			sub.settleUndecided(queue, settled.ProofResult, code, refusal)
 		case client.Recorded, client.Invalid:
-			d.settleDecided(queue, queue.items[at], &s, refusal)
+			sub.settleDecided(queue, queue.items[at], &settled, refusal)
 		}
 	}
 
 	queue.Outdated = queue.Outdated || queue.chain.Outdated()
 	if died != nil {
-		d.countTry(queue, died, diedWithEntry)
+		sub.countTry(queue, died, diedWithEntry)
 	}
 }
 
 // countTry counts a round after which a queue must sign again, and stops a queue to which that happens again and again.
-func (d *submitter) countTry(queue *sessionQueue, why error, hasEntry bool) {
+func (sub *submitter) countTry(queue *sessionQueue, why error, hasEntry bool) {
 	queue.Tries++
 	switch {
 	case queue.Tries < triesMax:
 	case queue.Tries == triesMax:
 		// The node that we ask may lag behind its leader. Give it time before any call is denied.
-		d.pause(queue.agent, why, pauseRefused)
+		sub.pause(queue.agent, why, pauseRefused)
 	default:
-		d.deny(queue.agent, why, hasEntry)
+		sub.deny(queue.agent, why, hasEntry)
 	}
 }
 
 // settleUndecided begins the pause after a result that decides nothing.
-func (d *submitter) settleUndecided(queue *sessionQueue, result client.ProofResult, code pci.Code, refusal error) {
+func (sub *submitter) settleUndecided(queue *sessionQueue, result client.ProofResult, code pci.Code, refusal error) {
 	switch {
 	case result.Receipt == nil && result.Problem == nil: // it was not sent, or the whole request failed
 	case refusal == nil:
-		d.pause("", errors.New("the region has not decided about a proof"), pauseUnreachable)
+		sub.pause("", errors.New("the region has not decided about a proof"), pauseUnreachable)
 	case code == pci.RejectRoleViolation:
 		// The agent has a new key. The region will never take what the old one has signed.
-		if key, err := d.settings.Key(queue.agent); err == nil && queue.Signer != signerOf(key) {
+		if key, err := sub.settings.Key(queue.agent); err == nil && queue.Signer != signerOf(key) {
 			queue.chain.Reset(queue.chain.Tip())
 			return
 		}
-		d.deny(queue.agent, refusal, false)
+		sub.deny(queue.agent, refusal, false)
 	case code == pci.RejectTimestampFuture || refusesRequests(refusal):
-		d.deny(queue.agent, refusal, false)
+		sub.deny(queue.agent, refusal, false)
 	case result.Receipt != nil && result.Receipt.Agent != nil: // the agent's quota or breaker
-		d.pause(queue.agent, refusal, max(time.Until(result.Receipt.Agent.Until.Time()), pauseUnreachable))
+		sub.pause(queue.agent, refusal, max(time.Until(result.Receipt.Agent.Until.Time()), pauseUnreachable))
 	default:
-		d.pause("", refusal, pauseUnreachable)
+		sub.pause("", refusal, pauseUnreachable)
 	}
 }
 
 // settleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
-func (d *submitter) settleDecided(queue *sessionQueue, item *work, s *client.Settlement[stepID], refusal error) {
-	hasEntry := s.Status == client.Recorded
-	step := s.ID.Step
+func (sub *submitter) settleDecided(
+	queue *sessionQueue, item *work, settled *client.Settlement[stepID], refusal error,
+) {
+	hasEntry := settled.Status == client.Recorded
+	step := settled.ID.Step
 
 	// These steps have nothing in them that could be left out.
 	if step == stepBefore || step == stepStandIn {
 		if refusal != nil {
-			d.escalate(queue, item, refusal, hasEntry)
+			sub.escalate(queue, item, refusal, hasEntry)
 			return
 		}
 		if step == stepBefore {
 			return
 		}
-		item.Proofs = append(item.Proofs, queue.proofOf(StateSuspended, s.Receipt))
-		d.delivered(queue, item)
+		item.Proofs = append(item.Proofs, queue.proofOf(StateSuspended, settled.Receipt))
+		sub.delivered(queue, item)
 		return
 	}
 
 	if !hasEntry {
-		d.replace(queue, item, refusal)
+		sub.replace(queue, item, refusal)
 		return
 	}
 	if step < 0 || step >= len(item.Steps) { // only a changed store can say so
-		d.replace(queue, item, errors.New("the store names a step that the record does not have"))
+		sub.replace(queue, item, errors.New("the store names a step that the record does not have"))
 		return
 	}
-	queue.noteProof(item, step, s.Receipt)
+	queue.noteProof(item, step, settled.Receipt)
 
 	// The region counts what was spent only in steps that it accepts.
-	expected := s.Receipt.Ruling != nil || queue.mayNotClaim()
+	expected := settled.Receipt.Ruling != nil || queue.mayNotClaim()
 	if refusal != nil && !item.unstored && (!expected || uncounted(item.Item) != budget.Amount{}) {
-		d.replace(queue, item, refusal)
+		sub.replace(queue, item, refusal)
 		return
 	}
 
 	if len(item.Proofs) < len(item.Steps) || slices.Contains(item.Proofs, store.Proof{}) {
 		return
 	}
-	d.delivered(queue, item)
+	sub.delivered(queue, item)
 }
 
 // escalate handles the refusal of a step that this package has written alone: an opening, a detour or a stand-in.
-func (d *submitter) escalate(queue *sessionQueue, item *work, refusal error, hasEntry bool) {
+func (sub *submitter) escalate(queue *sessionQueue, item *work, refusal error, hasEntry bool) {
 	switch {
 	case item.unstored || queue.mayNotClaim():
-		d.pause(queue.agent, refusal, pauseRefused)
+		sub.pause(queue.agent, refusal, pauseRefused)
 	case queue.Retreat != retreatDone:
 		queue.Retreat = retreatDue
 	default:
-		d.deny(queue.agent, refusal, hasEntry)
+		sub.deny(queue.agent, refusal, hasEntry)
 	}
 }
 
 // replace gives up the undecided steps of an item. The next round signs a stand-in for them.
-func (d *submitter) replace(queue *sessionQueue, item *work, why error) {
+func (sub *submitter) replace(queue *sessionQueue, item *work, why error) {
 	item.Problem = format.Clip(why.Error(), store.ErrorMax)
 	if item.unstored { // its call waits for the answer, and will not run
 		item.finished = true
@@ -162,19 +165,19 @@ func (d *submitter) replace(queue *sessionQueue, item *work, why error) {
 
 		// The copy is only for people, so a fault must not hold the stand-in back.
 		name := fmt.Sprintf("%016d-%s.json", item.Seq, homefile.KeyOf(item.Session+item.At))
-		_ = homefile.WriteJSON(d.settings.Path(DirRejected, name), item.Item, false)
+		_ = homefile.WriteJSON(sub.settings.Path(DirRejected, name), item.Item, false)
 	}
 }
 
 // delivered finishes an item that is in the ledger.
-func (d *submitter) delivered(queue *sessionQueue, item *work) {
+func (sub *submitter) delivered(queue *sessionQueue, item *work) {
 	queue.Tries = 0
 	if queue.Retreat == retreatDone {
 		queue.Retreat = retreatNone
 	}
 	queue.Replaced = slices.DeleteFunc(queue.Replaced, func(seq uint64) bool { return seq == item.Seq })
 
-	d.recorded[queue.agent] = true
+	sub.recorded[queue.agent] = true
 	item.finished = true
 }
 
@@ -187,7 +190,8 @@ func (queue *sessionQueue) noteProof(item *work, step int, receipt *client.Recei
 	item.Proofs[step] = queue.proofOf(item.Steps[step].To, receipt)
 
 	for !receipt.Accepted() && len(item.Proofs) < len(item.Steps) {
-		skipped := store.Proof{To: item.Steps[len(item.Proofs)].To, Skipped: "the step before it was refused: " + receipt.Name}
+		next := item.Steps[len(item.Proofs)]
+		skipped := store.Proof{To: next.To, Skipped: "the step before it was refused: " + receipt.Name}
 		item.Proofs = append(item.Proofs, skipped)
 	}
 
@@ -214,7 +218,8 @@ func (queue *sessionQueue) proofOf(to string, r *client.Receipt) store.Proof {
 func refusalOf(r client.ProofResult) (code pci.Code, err error) {
 	switch {
 	case r.Receipt != nil:
-		code, err = r.Receipt.Code, r.Receipt.Err()
+		code = r.Receipt.Code
+		err = r.Receipt.Err()
 	case r.Problem != nil:
 		code = *cmp.Or(r.Problem.Code, new(pci.RejectInternalError))
 		err = r.Problem
@@ -251,13 +256,13 @@ func refusedRequest(err error) error {
 
 // deny makes the records of an agent wait, and denies its calls until the region has taken one.
 // With final, they are not sent again before a person has changed something, because each attempt would add an entry.
-func (d *submitter) deny(agent string, why error, final bool) {
-	if known := d.paused[agent]; known != nil && known.denies {
+func (sub *submitter) deny(agent string, why error, final bool) {
+	if known := sub.paused[agent]; known != nil && known.denies {
 		return
 	}
 
 	const advice = "the region refuses the records of %s: correct the cause, or show it to an operator (%w)"
-	d.paused[agent] = &pausedError{
+	sub.paused[agent] = &pausedError{
 		until:  time.Now().Add(pauseRefused),
 		why:    fmt.Errorf(advice, agent, why),
 		denies: true,

@@ -46,8 +46,8 @@ type StepData struct {
 }
 
 // Step encodes the data for the outbox.
-func (d *StepData) Step() store.Step {
-	return store.Step{To: d.To, Data: homefile.Marshal(d), Spent: d.Spent}
+func (data *StepData) Step() store.Step {
+	return store.Step{To: data.To, Data: homefile.Marshal(data), Spent: data.Spent}
 }
 
 // OperationType returns the mildest operation type that covers the effects.
@@ -76,7 +76,7 @@ const (
 
 // Transition returns the data of a step that passes the gates of the default constitution.
 func Transition(to, operation, operationType string, input any, description string) *StepData {
-	d := &StepData{
+	data := &StepData{
 		To:            to,
 		Operation:     operation,
 		OperationType: operationType,
@@ -85,13 +85,13 @@ func Transition(to, operation, operationType string, input any, description stri
 		Meta:          wire.CallMeta{Description: description},
 	}
 	if to == StateComputing {
-		d.Task = taskOther
+		data.Task = taskOther
 		if operationType == "read" {
-			d.Task = taskRead
+			data.Task = taskRead
 		}
 	}
 
-	return d
+	return data
 }
 
 // Closing returns the step that ends a session in the ledger.
@@ -120,15 +120,16 @@ func detour(from, to string) string {
 
 // moveSession returns the step of a detour.
 func moveSession(to string) store.Step {
-	s := Transition(to, "move_session", "session", map[string]string{"to": to}, "Leads the session from one tool call to the next.")
-	s.Observation = new(ObservedDone)
+	const description = "Leads the session from one tool call to the next."
+	data := Transition(to, "move_session", "session", map[string]string{"to": to}, description)
+	data.Observation = new(ObservedDone)
 	if to == StateFailed {
-		s.Reason = "a call has no result"
-		s.Observation = new(ObservedUnknown)
+		data.Reason = "a call has no result"
+		data.Observation = new(ObservedUnknown)
 	} else {
-		s.OperationType = "read" // the only type that a step to computing may have without effects
+		data.OperationType = "read" // the only type that a step to computing may have without effects
 	}
-	return s.Step()
+	return data.Step()
 }
 
 // fullTexts returns the fields of payload.data that have a full text. They are sent beside the envelope, even if the

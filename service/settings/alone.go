@@ -64,17 +64,17 @@ func (s *Settings) pinned(ctx context.Context, region *client.Client) (*Policy, 
 		return nil, err
 	}
 
-	d, err := federation.Parse(text)
+	document, err := federation.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("read the pinned document: %w", err)
 	}
-	if digest := d.Digest(); hex.EncodeToString(digest[:]) != s.Config.Pin {
+	if digest := document.Digest(); hex.EncodeToString(digest[:]) != s.Config.Pin {
 		return nil, fmt.Errorf("the node sent the document %x, not %s: check its address", digest, s.Config.Pin)
 	}
 
-	p := PolicyOf(&d.Constitution)
-	p.Document = s.Config.Pin
-	return p, nil
+	policy := PolicyOf(&document.Constitution)
+	policy.Document = s.Config.Pin
+	return policy, nil
 }
 
 // tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not

@@ -40,7 +40,7 @@ type Config struct {
 	Mode    string   `json:"mode"`    // [Enforce] or [Observe]
 	Nodes   []string `json:"nodes"`   // URLs of nodes of one region, in order of preference
 	Name    string   `json:"name"`    // prefix of each agent_id, such as "ada-laptop"
-	Person  string   `json:"person"`  // person who is responsible for the agents, such as "ada@laptop"; it is in every proof
+	Person  string   `json:"person"`  // who answers for the agents, such as "ada@laptop"; it is in every proof
 	Record  string   `json:"record"`  // what the region gets of inputs and results: [RecordDigest] or [RecordFull]
 	OnPass  string   `json:"on_pass"` // answer for a harmless call: [PassDefer] or [PassAllow]
 
@@ -127,10 +127,10 @@ func (c Config) Validate() error {
 	return err
 }
 
-// parseConfig refuses unknown members. Otherwise a misspelled option would be ignored silently.
-func parseConfig(text []byte) (Config, error) {
+// parseConfig refuses unknown fields. Otherwise a misspelled option would be ignored silently.
+func parseConfig(data []byte) (Config, error) {
 	var c Config
-	dec := json.NewDecoder(bytes.NewReader(text))
+	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&c); err != nil {
 		return c, err

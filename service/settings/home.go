@@ -74,12 +74,13 @@ func (h *Home) Configure(change func(*Config)) error {
 
 // Repair creates what a home lacks. It renames files that are empty or cut off, and returns a sentence about each loss.
 func Repair(dir string) (losses []string, err error) {
-	h := &Settings{Dir: dir}
-	if homefile.Missing(h.Path(FileSecret)) && !homefile.Missing(h.Path(FileStore)) {
-		losses = append(losses, h.Path(FileSecret)+" was missing, and is new. Only the old one opens the digests of earlier calls.")
+	home := &Settings{Dir: dir}
+	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
+		losses = append(losses, home.Path(FileSecret)+" was missing, and is new. "+
+			"Only the old one opens the digests of earlier calls.")
 	}
 
-	for _, path := range append(h.Glob(DirKeys, "*.key"), h.Path(FileConfig), h.Path(FileSecret)) {
+	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
 		text, err := homefile.ReadOwn(path)
 		if err != nil || !cutOff(path, text) {
 			continue // Open reports other faults
@@ -87,20 +88,21 @@ func Repair(dir string) (losses []string, err error) {
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return losses, fmt.Errorf("put a damaged file away: %w", err)
 		}
-		losses = append(losses, fmt.Sprintf("%s was empty or cut off, and is made anew. If you have a backup of it, restore that.", path))
+		losses = append(losses, fmt.Sprintf("%s was empty or cut off, and is made anew. "+
+			"If you have a backup of it, restore that.", path))
 	}
 
 	return losses, makeHome(dir)
 }
 
 // cutOff reports whether the text of a configuration, a secret or a key ends too early.
-func cutOff(path string, text []byte) bool {
+func cutOff(path string, data []byte) bool {
 	switch filepath.Base(path) {
 	case FileConfig:
-		_, err := parseConfig(text)
+		_, err := parseConfig(data)
 		return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 	case FileSecret:
-		return len(text) < 2*secretBytes
+		return len(data) < 2*secretBytes
 	}
 	_, err := pci.LoadKey(path)
 	return err != nil

@@ -79,7 +79,8 @@ func (s *Settings) AddAgent(agent string) error {
 		return nil
 	}
 	if n := len(s.Glob(DirKeys, "*.key")); n >= agentsMax {
-		return fmt.Errorf("%s has the keys of %d agents, which is the limit: name an agent after its program, not after a run or a user", s.Path(DirKeys), n)
+		return fmt.Errorf("%s has the keys of %d agents, which is the limit: "+
+			"name an agent after its program, not after a run or a user", s.Path(DirKeys), n)
 	}
 
 	_, err := makeKey(path)

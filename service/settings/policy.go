@@ -25,7 +25,7 @@ import (
 type Policy struct {
 	Region   string              `json:"region,omitempty"` // region of the constitution; "" for the built-in one
 	Hash     string              `json:"policy_hash"`
-	Document string              `json:"document_digest,omitempty"` // of the federation document that has the constitution
+	Document string              `json:"document_digest,omitempty"` // of the federation document
 	Closed   bool                `json:"closed,omitempty"`          // agents cannot register themselves in the region
 	Rules    []effect.Rule       `json:"rules"`
 	Labels   map[string][]string `json:"labels,omitempty"`
@@ -33,7 +33,8 @@ type Policy struct {
 	Source   string              `json:"source,omitempty"` // digest of the built-in constitution's text
 	Pinned   *Policy             `json:"pinned,omitempty"` // rules of the document that [Config.Pin] names
 
-	Floor *Policy      `json:"-"` // rules that the approver signed, or the pinned ones, if they differ; the stricter decision counts
+	// Floor has the rules that the approver signed, or the pinned ones, if they differ. The stricter decision counts.
+	Floor *Policy      `json:"-"`
 	Tools Declarations `json:"-"` // of the home
 }
 
@@ -93,7 +94,9 @@ func (p *Policy) lacks(other *Policy) (names []string) {
 }
 
 func SameMatch(a, b effect.Match) bool {
-	return a.Whole == b.Whole && a.Lost == b.Lost && sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where) &&
+	sameFlags := a.Whole == b.Whole && a.Lost == b.Lost
+	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)
+	return sameFlags && sameEffect &&
 		sameSet(a.Label, b.Label) && sameSet(a.UnlessLabel, b.UnlessLabel)
 }
 
@@ -128,30 +131,33 @@ type policyCache struct {
 
 // decode returns the policy in a text. It returns nil if a crash damaged the text, or if the text is the built-in
 // constitution of another version.
-func (c *policyCache) decode(text []byte) *Policy {
+func (c *policyCache) decode(data []byte) *Policy {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.policy != nil && bytes.Equal(text, c.text) {
+	if c.policy != nil && bytes.Equal(data, c.text) {
 		return c.policy
 	}
 
-	var p Policy
-	if json.Unmarshal(text, &p) != nil || p.Region == "" && p.Source != sourceOfDefault() {
+	var policy Policy
+	if json.Unmarshal(data, &policy) != nil {
+		return nil
+	}
+	if isBuiltIn := policy.Region == ""; isBuiltIn && policy.Source != sourceOfDefault() {
 		return nil
 	}
 
-	hasPinnedRules := p.Pinned != nil && len(p.Pinned.Rules) > 0
-	if len(p.Rules) == 0 && !hasPinnedRules {
+	hasPinnedRules := policy.Pinned != nil && len(policy.Pinned.Rules) > 0
+	if len(policy.Rules) == 0 && !hasPinnedRules {
 		return nil // without rules, every call would run
 	}
-	if p.Pinned != nil && len(p.lacks(p.Pinned)) > 0 {
-		p.Floor = p.Pinned
+	if policy.Pinned != nil && len(policy.lacks(policy.Pinned)) > 0 {
+		policy.Floor = policy.Pinned
 	}
 
-	c.text = text
-	c.policy = &p
-	return &p
+	c.text = data
+	c.policy = &policy
+	return &policy
 }
 
 // PolicyOrDefault is like [Settings.Policy], but with an error it returns the built-in policy.
@@ -180,22 +186,22 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 		return nil, err
 	}
 
-	c, err := constitution.ParseCanonical(got.Constitution)
-	if err == nil && c.PolicyHash() != got.PolicyHash {
+	parsed, err := constitution.ParseCanonical(got.Constitution)
+	if err == nil && parsed.PolicyHash() != got.PolicyHash {
 		err = errors.New("its hash is not the one that the node reported")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the region's constitution: %w", err)
 	}
 
-	p := PolicyOf(c)
-	p.Region = got.Region
-	p.Document = got.DocumentDigest
-	p.Closed = !c.Limits.OpenRegistration
-	if p.Pinned, err = s.pinned(ctx, region); err != nil {
+	policy := PolicyOf(parsed)
+	policy.Region = got.Region
+	policy.Document = got.DocumentDigest
+	policy.Closed = !parsed.Limits.OpenRegistration
+	if policy.Pinned, err = s.pinned(ctx, region); err != nil {
 		return nil, err
 	}
-	return p, homefile.WriteJSON(s.Path(FilePolicy), p, false)
+	return policy, homefile.WriteJSON(s.Path(FilePolicy), policy, false)
 }
 
 // RefreshConfig returns the settings of the client that reads the constitution.

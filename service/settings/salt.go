@@ -76,7 +76,8 @@ func (s *Settings) open(ref string, text []byte) *Opened {
 // matches [ErrDigest].
 func (s *Settings) OpenDigest(ref, digest string, text []byte) (*Opened, error) {
 	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
-		return nil, fmt.Errorf("%.80q is not a reference: copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)
+		return nil, fmt.Errorf("%.80q is not a reference: "+
+			"copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)
 	}
 	o := s.open(ref, text)
 	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {

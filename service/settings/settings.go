@@ -47,33 +47,33 @@ type shared struct {
 }
 
 func load(dir string, common *shared) (*Settings, error) {
-	s := &Settings{Dir: dir, shared: common}
-	data, err := homefile.ReadOwn(s.Path(FileConfig))
+	loaded := &Settings{Dir: dir, shared: common}
+	data, err := homefile.ReadOwn(loaded.Path(FileConfig))
 
 	// A folder may begin with only a configuration. But a secret that has been used is not replaced silently.
-	onlyConfig := err == nil && homefile.Missing(s.Path(FileSecret)) && homefile.Missing(s.Path(FileStore))
+	onlyConfig := err == nil && homefile.Missing(loaded.Path(FileSecret)) && homefile.Missing(loaded.Path(FileStore))
 	if errors.Is(err, fs.ErrNotExist) || onlyConfig {
 		if err := makeHome(dir); err != nil {
 			return nil, err
 		}
-		data, err = homefile.ReadOwn(s.Path(FileConfig))
+		data, err = homefile.ReadOwn(loaded.Path(FileConfig))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
 
-	if s.Config, err = parseConfig(data); err != nil {
-		return nil, fmt.Errorf("%s: %w: correct it, or delete it and run `bizra up`", s.Path(FileConfig), err)
+	if loaded.Config, err = parseConfig(data); err != nil {
+		return nil, fmt.Errorf("%s: %w: correct it, or delete it and run `bizra up`", loaded.Path(FileConfig), err)
 	}
-	if s.secret, err = readSecret(s.Path(FileSecret)); err != nil {
+	if loaded.secret, err = readSecret(loaded.Path(FileSecret)); err != nil {
 		return nil, fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 	}
 
-	s.applySignature()
-	if !s.Protected() {
-		err = s.applyDocuments(s.valuesInFiles())
+	loaded.applySignature()
+	if !loaded.Protected() {
+		err = loaded.applyDocuments(loaded.valuesInFiles())
 	}
-	return s, err
+	return loaded, err
 }
 
 // Current returns the settings that are in force now. If it returns the same pointer as before, neither they nor the

@@ -66,7 +66,7 @@ type signedFile struct {
 	Key       []byte          `json:"key"`
 	Signed    json.RawMessage `json:"signed"`
 	Signature []byte          `json:"signature"`
-	Withdrawn []string        `json:"withdrawn,omitempty"` // settings whose signed value has ended; that needs no signature
+	Withdrawn []string        `json:"withdrawn,omitempty"` // settings whose signed value has ended; not signed
 }
 
 // parseSigned returns nil unless the text has valid settings with a valid signature.
@@ -173,7 +173,11 @@ func signedPaths(dir string) []string {
 
 func saveSigned(dir string, f signedFile) error {
 	for _, path := range signedPaths(dir) {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), homefile.DirMode), homefile.WriteJSON(path, f, true)); err != nil {
+		err := os.MkdirAll(filepath.Dir(path), homefile.DirMode)
+		if err == nil {
+			err = homefile.WriteJSON(path, f, true)
+		}
+		if err != nil {
 			return fmt.Errorf("store the signed settings: %w", err)
 		}
 	}
@@ -337,7 +341,8 @@ func (s *Settings) IsApprover(public [32]byte) bool {
 }
 
 // ErrOtherApprover indicates that the approver's key was replaced.
-var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: restore approver.key and approver.key.pub from a backup. " +
+var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: " +
+	"restore approver.key and approver.key.pub from a backup. " +
 	"If the key is lost, run `bizra down`, delete both files, and run `bizra up --approver`")
 
 // Sign signs the named settings as they were when the home was last read. The others keep their signed values, so that

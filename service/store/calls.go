@@ -56,6 +56,18 @@ func (tx *Tx) PutAnswer(key string, a Answer) {
 	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(answersKept))
 }
 
+// Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one.
+func (tx *Tx) Turn(session string) *Turn {
+	last := &Turn{Number: 1}
+	tx.first("SELECT turn FROM turns WHERE session = ?", session).decode(0, last)
+	last.CLI = session
+
+	if last.Over {
+		return &Turn{CLI: session, Number: last.Number + 1, Spent: last.Spent}
+	}
+	return last
+}
+
 // PutTurn replaces the newest turn of its session.
 func (tx *Tx) PutTurn(turn *Turn) {
 	tx.exec("INSERT INTO turns VALUES (?1, ?2) ON CONFLICT DO UPDATE SET turn = ?2", turn.CLI, asJSON(turn))
@@ -80,15 +92,3 @@ func (tx *Tx) Memo(project string) (memo Memo) {
 
 // PutMemo replaces the summary of its project.
 func (tx *Tx) PutMemo(memo *Memo) { tx.setState("memo "+memo.Project, memo) }
-
-// Turn returns the turn for the next event of a CLI session. If the last turn is over, it is a new one.
-func (tx *Tx) Turn(session string) *Turn {
-	last := &Turn{Number: 1}
-	tx.first("SELECT turn FROM turns WHERE session = ?", session).decode(0, last)
-	last.CLI = session
-
-	if last.Over {
-		return &Turn{CLI: session, Number: last.Number + 1, Spent: last.Spent}
-	}
-	return last
-}

@@ -83,6 +83,9 @@ type Turn struct {
 	Spent budget.Amount `json:"spent,omitzero"` // in all turns of the session
 }
 
+// IsEmpty reports whether no call was recorded in the turn.
+func (t *Turn) IsEmpty() bool { return t.Denied+t.Withheld+t.Calls == 0 }
+
 // Denial is a denied call, for the summary of its turn.
 type Denial struct {
 	Tool   string `json:"tool"`
@@ -108,6 +111,3 @@ type Pause struct {
 	Final  bool   `json:"final,omitempty"`  // the items are sent again only under other terms
 	Terms  string `json:"terms,omitempty"`  // under which the region refused
 }
-
-// IsEmpty reports whether no call was recorded in the turn.
-func (t *Turn) IsEmpty() bool { return t.Denied+t.Withheld+t.Calls == 0 }

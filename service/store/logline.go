@@ -48,17 +48,17 @@ type LogLine struct {
 	Why          string             `json:"why,omitempty"`        // why it went to that backend
 	Audit        *client.Audit      `json:"audit,omitempty"`
 	Effects      []effect.Effect    `json:"effects,omitempty"`
-	Main         *effect.Effect     `json:"main,omitempty"` // effect that the rule matched, otherwise the most severe one
+	Main         *effect.Effect     `json:"main,omitempty"` // effect that the rule matched, or the most severe one
 	Decision     effect.Verdict     `json:"decision,omitempty"`
 	Observed     bool               `json:"observed,omitempty"` // the decision was not enforced
 	Rule         string             `json:"rule,omitempty"`
 	Part         string             `json:"part,omitempty"` // part of the call that the rule matched
 	Message      string             `json:"message,omitempty"`
 	Waiting      string             `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
-	Awaits       string             `json:"awaits,omitempty"`  // call id of a call that waits, or that a person decided about
+	Awaits       string             `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
 	Micros       int64              `json:"took_us,omitempty"` // time of the decision
 
-	Approval   string           `json:"approval,omitempty"`    // [ApprovalClick], or the call id that an approver signed
+	Approval   string           `json:"approval,omitempty"`    // [ApprovalClick], or the call id that was signed
 	Approver   string           `json:"approver,omitempty"`    // agent_id of the signer
 	ApprovedBy string           `json:"approved_by,omitempty"` // the person who signed
 	Standing   bool             `json:"standing,omitempty"`    // the approval is for the rule, in the whole project

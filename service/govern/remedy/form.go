@@ -31,12 +31,13 @@ const (
 
 // kindOf returns the kind of setup error that a text in lower case reports, or "".
 func kindOf(text string) string {
+	const complaints = "unknown |unrecognized |invalid option|illegal option|unexpected argument"
 	switch {
 	case containsAny(text, "command not found|: not found"):
 		return program
 	case containsAny(text, "no module named|cannot find module"):
 		return module
-	case containsAny(text, "unknown |unrecognized |invalid option|illegal option|unexpected argument") && containsAny(text, "flag|option|command|argument"):
+	case containsAny(text, complaints) && containsAny(text, "flag|option|command|argument"):
 		return option
 	case strings.Contains(text, "no matches found"):
 		return glob
@@ -146,14 +147,11 @@ func blame(commands []simple, output string) *failure {
 		named := strings.FieldsFunc(line, func(r rune) bool {
 			return unicode.IsSpace(r) || strings.ContainsRune(":'\"`‘’", r)
 		})
-		for _, s := range commands {
-			for i, w := range slices.Backward(s.words[:min(len(s.words), marksMax)]) { // an error may name the subcommands before the word too
-				name, _, _ := strings.Cut(w, "=")
-				if kind == module && i == 0 && containsAny(path.Base(w), "python|pytest|node") ||
-					kind == program && i == 0 && slices.Contains(named, w) ||
-					kind == glob && i > 0 && slices.Contains(named, w) && strings.ContainsAny(name, "*?[") ||
-					kind == option && i > 0 && (slices.Contains(named, name) || w[0] == '-' && slices.Contains(named, strings.TrimLeft(name, "-"))) {
-					return &failure{Kind: kind, Form: s.form(i), Words: marks(s.words), At: i}
+		for _, command := range commands {
+			// The last word counts, because an error may name the subcommands before it too.
+			for i, word := range slices.Backward(command.words[:min(len(command.words), marksMax)]) {
+				if causes(word, i == 0, kind, named) {
+					return &failure{Kind: kind, Form: command.form(i), Words: marks(command.words), At: i}
 				}
 			}
 		}
@@ -161,61 +159,108 @@ func blame(commands []simple, output string) *failure {
 	return nil
 }
 
+// causes reports whether a word of a command can be the cause of an error of a kind, whose line has the named words.
+func causes(word string, isProgram bool, kind string, named []string) bool {
+	name, _, _ := strings.Cut(word, "=")
+	switch kind {
+	case module:
+		return isProgram && containsAny(path.Base(word), "python|pytest|node")
+	case program:
+		return isProgram && slices.Contains(named, word)
+	case glob:
+		return !isProgram && slices.Contains(named, word) && strings.ContainsAny(name, "*?[")
+	case option:
+		namedWithoutDashes := strings.HasPrefix(word, "-") && slices.Contains(named, strings.TrimLeft(name, "-"))
+		return !isProgram && (slices.Contains(named, name) || namedWithoutDashes)
+	}
+	return false
+}
+
 // fixedBy returns the form in which a similar command avoids the failure, or "".
-func (f *failure) fixedBy(s simple) string {
-	has := marks(s.words)
-	shared := 0
+func (f *failure) fixedBy(worked simple) string {
 	if len(f.Words) < 2 || f.At < 0 || f.At >= len(f.Words) {
 		return ""
 	}
 
-	for _, m := range f.Words[1:] {
-		if slices.Contains(has, m) {
-			shared++
+	has := marks(worked.words)
+	sharedArguments := 0
+	for _, argument := range f.Words[1:] {
+		if slices.Contains(has, argument) {
+			sharedArguments++
 		}
 	}
 
-	switch at := slices.Index(has, f.Words[max(f.At, 1)]); {
-	case f.Kind == glob && at > 0 && strings.HasPrefix(f.Form, s.head(at)+" ") && strings.ContainsAny(s.words[at], `'"\`):
-		return s.head(at) + " '" + f.Form[strings.LastIndex(f.Form, " ")+1:] + "'"
-	case 2*shared < len(f.Words)-1:
-	case f.At == 0 && at > 0 && (shared > 1 || s.words[at][0] != '-' || strings.Contains(s.words[at-1], f.Form)): // any program has --version
-		return s.setup + strings.Join(s.words[:at], " ")
-	case f.Kind == option && has[0] == f.Words[0] && at < 0:
-		form := s.head(len(s.words))
-		for i, m := range has {
-			if name, _, _ := strings.Cut(s.words[i], "="); s.words[i][0] == '-' && !slices.Contains(f.Words, m) {
-				form += " " + name
-			}
-		}
-		return form
+	// Find the word that failed in the new command. If the program failed, find its first argument.
+	at := slices.Index(has, f.Words[max(f.At, 1)])
+
+	patternIsQuoted := f.Kind == glob && at > 0 && strings.ContainsAny(worked.words[at], `'"\`)
+	if patternIsQuoted && strings.HasPrefix(f.Form, worked.head(at)+" ") {
+		pattern := f.Form[strings.LastIndex(f.Form, " ")+1:]
+		return worked.head(at) + " '" + pattern + "'"
 	}
 
+	// A command is similar if it has at least half of the arguments.
+	if 2*sharedArguments < len(f.Words)-1 {
+		return ""
+	}
+
+	// Another program got the same arguments. One shared option does not show that, since any program has --version.
+	if f.At == 0 && at > 0 {
+		onlyOneOption := sharedArguments <= 1 && worked.words[at][0] == '-'
+		if !onlyOneOption || strings.Contains(worked.words[at-1], f.Form) {
+			return worked.setup + strings.Join(worked.words[:at], " ")
+		}
+	}
+
+	if optionIsGone := f.Kind == option && has[0] == f.Words[0] && at < 0; optionIsGone {
+		return f.withNewOptions(worked)
+	}
 	return ""
+}
+
+// withNewOptions returns the head of a command, with the names of the options that the failed one did not have.
+func (f *failure) withNewOptions(worked simple) string {
+	form := worked.head(len(worked.words))
+	for i, wordMark := range marks(worked.words) {
+		if word := worked.words[i]; word[0] == '-' && !slices.Contains(f.Words, wordMark) {
+			name, _, _ := strings.Cut(word, "=")
+			form += " " + name
+		}
+	}
+	return form
 }
 
 // showable reports whether a form is short and plain, and has no secret. That leaves little room for instructions.
 func showable(form string) bool {
-	return form != "" && len(form) <= formBytesMax && strings.Count(form, " ") < formWordsMax && secret.Mask(form) == form &&
-		strings.Trim(strings.ReplaceAll(form, " && ", " "), letters+strings.ToUpper(letters)+`0123456789 _-./:=@+~$"'…[]*?`) == ""
+	if form == "" || len(form) > formBytesMax || strings.Count(form, " ") >= formWordsMax {
+		return false
+	}
+
+	plain := letters + strings.ToUpper(letters) + `0123456789 _-./:=@+~$"'…[]*?`
+	return secret.Mask(form) == form && strings.Trim(strings.ReplaceAll(form, " && ", " "), plain) == ""
 }
 
 // bypasses reports whether a remedy may skip a check or gain privileges. In doubt it does, because a lost remedy costs
 // only one call.
 func bypasses(form, command string) bool {
-	for w := range strings.FieldsSeq(form) {
-		name, _, assigns := strings.Cut(w, "=")
-		if assigns && !slices.Contains([]string{"PATH", "PYTHONPATH", "NODE_PATH"}, name) || strings.HasPrefix(w, "--no") ||
-			w[0] == '-' && !strings.HasPrefix(w, "--") && strings.ContainsAny(w, "fkny") {
+	for word := range strings.FieldsSeq(form) {
+		name, _, assigns := strings.Cut(word, "=")
+		setsOtherThanPath := assigns && !slices.Contains([]string{"PATH", "PYTHONPATH", "NODE_PATH"}, name)
+		isShortOption := word[0] == '-' && !strings.HasPrefix(word, "--")
+		mayForce := isShortOption && strings.ContainsAny(word, "fkny")
+		if setsOtherThanPath || mayForce || strings.HasPrefix(word, "--no") {
 			return true
 		}
 	}
 
+	const loosening = "verify|force|skip|insecure|ignore|disable|exclude|deselect|allow|unsafe|danger|break-system|" +
+		"gpg|husky|hookspath|legacy-peer|trust|yes"
 	words := strings.FieldsFunc(strings.ToLower(command), func(r rune) bool {
 		return unicode.IsSpace(r) || strings.ContainsRune(`;&|()'"\`, r)
 	})
-	return slices.ContainsFunc(words, func(w string) bool {
-		return slices.Contains([]string{"sudo", "doas", "su", "pkexec", "run0"}, path.Base(w)) || (w[0] == '-' || strings.Contains(w, "=")) &&
-			containsAny(w, "verify|force|skip|insecure|ignore|disable|exclude|deselect|allow|unsafe|danger|break-system|gpg|husky|hookspath|legacy-peer|trust|yes")
+	return slices.ContainsFunc(words, func(word string) bool {
+		gainsPrivileges := slices.Contains([]string{"sudo", "doas", "su", "pkexec", "run0"}, path.Base(word))
+		isSetting := word[0] == '-' || strings.Contains(word, "=")
+		return gainsPrivileges || (isSetting && containsAny(word, loosening))
 	})
 }

@@ -70,33 +70,42 @@ func (c *Call) errorText() string {
 	if c.Command == "" || kindOf(strings.ToLower(string(out))) == "" {
 		return ""
 	}
-	return strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\u0026`, "&", `"`, "\n").Replace(string(out))
+
+	// The output is JSON that may be cut. Each of its strings becomes lines.
+	asLines := strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\u0026`, "&", `"`, "\n")
+	return asLines.Replace(string(out))
 }
 
 // Add learns from a call, and reports whether the book has changed.
-func (b *Book) Add(c *Call) (changed bool) {
-	text := c.errorText()
-	session := c.Session + c.Subagent
-	var commands, worked []simple
-	if (text != "" || len(b.Remedies)+len(b.Failures) > 0) && len(c.Command) <= commandBytesMax {
-		commands = parse(c.Command)
+func (b *Book) Add(call *Call) (changed bool) {
+	// Most calls have no setup error, and most books are empty. Then the command need not be parsed.
+	errorText := call.errorText()
+	matters := errorText != "" || len(b.Remedies)+len(b.Failures) > 0
+	var commands []simple
+	if matters && len(call.Command) <= commandBytesMax {
+		commands = parse(call.Command)
 	}
 
-	failed := blame(commands, text)
-	if failed == nil && !c.Failed && !strings.Contains(c.Command, "||") { // "||" hides which part worked
+	// With "||", it is not known which part worked.
+	failed := blame(commands, errorText)
+	var worked []simple
+	if failed == nil && !call.Failed && !strings.Contains(call.Command, "||") {
 		worked = commands
 	}
 
+	// An earlier failure of this session waits until it is solved, a file is edited, or too many calls have passed.
+	session := call.Session + call.Subagent
 	var waiting []failure
-	for _, f := range b.Failures {
-		if f.Session == session {
+	for _, earlier := range b.Failures {
+		if earlier.Session == session {
 			changed = true
-			f.Calls++
-			if b.pair(&f, worked, c) || c.Edits || f.Calls >= callsMax {
+			earlier.Calls++
+			solved := b.pair(&earlier, worked, call)
+			if solved || call.Edits || earlier.Calls >= callsMax {
 				continue
 			}
 		}
-		waiting = append(waiting, f)
+		waiting = append(waiting, earlier)
 	}
 
 	if failed != nil && showable(failed.Form) {
@@ -104,9 +113,10 @@ func (b *Book) Add(c *Call) (changed bool) {
 		waiting = append(waiting, *failed)
 		changed = true
 	}
-
-	before := len(b.Remedies)
 	b.Failures = waiting[max(len(waiting)-failuresMax, 0):]
+
+	// A form that works again needs no remedy.
+	before := len(b.Remedies)
 	b.Remedies = slices.DeleteFunc(b.Remedies, func(r Remedy) bool { return uses(worked, r.Failed) })
 	return changed || len(b.Remedies) != before
 }

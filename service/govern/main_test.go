@@ -11,7 +11,7 @@ import (
 // TestMain gives the tests within package govern the integration of agent CLIs. They cannot import it, because it imports
 // them.
 func TestMain(m *testing.M) {
-	govern.RunTests(m, govern.Door{
+	govern.RunTests(m, govern.Integration{
 		CallOf:      hook.CallOf,
 		FindRefusal: hook.FindRefusal,
 		Run: func(ctx context.Context, g *govern.Governor, o govern.Options) int {
