@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -206,5 +208,41 @@ func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 		if len(seen) != calls {
 			t.Errorf("%s: %d calls, want %d: %s", session, len(seen), calls, story(proofs))
 		}
+	}
+}
+
+// TestKilledAndRepeatedAtOnce sends each message from two processes at once. One is killed before or after its commit,
+// or while it submits. The log and the ledger must have each call exactly once.
+func TestKilledAndRepeatedAtOnce(t *testing.T) {
+	check.E2E(t)
+
+	node := region(t)
+	h := newHome(t, node.URL)
+	var kills atomic.Int64
+	sendTwice := func(event string, point int) {
+		var other sync.WaitGroup
+		other.Go(func() { process(t, h, event, 0) })
+		if _, killed := process(t, h, event, point); killed {
+			kills.Add(1)
+		}
+		other.Wait()
+	}
+
+	const calls = 6
+	var all sync.WaitGroup
+	for i := range calls {
+		all.Go(func() {
+			sendTwice(bashBefore("s", strconv.Itoa(i), "make"), 1+i%2)
+			sendTwice(bashAfter("s", strconv.Itoa(i), "make", wentWell), 1+i)
+		})
+	}
+	all.Wait()
+
+	tell(t, h, stop("s"))
+	flush(t, h)
+	checkCalls(t, node, 1, calls)
+	wantRecords(t, h, 0, slices.Repeat([]string{"make:allow:done"}, calls)...)
+	if kills.Load() < calls+2 {
+		t.Errorf("%d processes were killed, want at least %d", kills.Load(), calls+2)
 	}
 }
