@@ -95,6 +95,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 		x, release, err := open(ctx, dir, shared)
 		if err == nil {
 			a, err := Search(ctx, x, l.Governor, q)
+			l.Governor.Store.Close() // so that reading leaves no files of SQLite behind
 			return a, errors.Join(err, release())
 		}
 		if activity.CannotWrite(err) {
