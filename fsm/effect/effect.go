@@ -185,7 +185,8 @@ func severity(e Effect) int {
 	if e.Whole {
 		n += 6
 	}
-	if e.Where == InCache || e.Where == InTemp || e.Does == Delete && !e.Lost {
+	canBeUndone := e.Does == Delete && !e.Lost
+	if e.Where == InCache || e.Where == InTemp || canBeUndone {
 		n -= 9
 	}
 	return n
@@ -239,7 +240,8 @@ func ReadList(o *pci.Object) []Effect {
 			o.Fault("member effects: element %d: %v", i, err)
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
-			o.Fault("member effects: element %d is out of order or repeated: sort by does, what, where, whole, lost, labels", i)
+			o.Fault("member effects: element %d is out of order or repeated: "+
+				"sort by does, what, where, whole, lost, labels", i)
 		}
 		effects = append(effects, e)
 	}
