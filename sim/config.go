@@ -117,7 +117,7 @@ func (c Config) validate() error {
 	case c.Voters < 1 || c.Voters > VotersMax || c.Voters%2 == 0:
 		return fmt.Errorf("a region is founded with 1, 3 or 5 voters, not %d", c.Voters)
 	case c.StartWindow < 0 || c.StartWindow > time.Hour:
-		return fmt.Errorf("sim: StartWithin is %v, want 0 to 1h", c.StartWindow)
+		return fmt.Errorf("sim: StartWindow is %v, want 0 to 1h", c.StartWindow)
 	case c.Laptops < 0 || c.Laptops > laptopsMax:
 		return fmt.Errorf("sim: Laptops is %d, want 0 to %d", c.Laptops, laptopsMax)
 	case c.Members < 0 || c.Members > MembersMax:

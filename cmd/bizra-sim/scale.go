@@ -33,7 +33,8 @@ func newScaleCommand() *cobra.Command {
 It answers at once, from formulas that were fitted on real runs. It also prints their errors on runs that they have
 not seen.
 
---measure and --add renew those runs in ` + scale.File + `, or in the file that --data names. --measure takes some minutes.`,
+--measure and --add renew those runs in ` + scale.File + `, or in the file that --data names.
+--measure takes some minutes.`,
 		Example: `  bizra-sim scale --nodes 8e9
   bizra-sim scale --nodes 5e6 --proofs 200 --html scale.html
   bizra-sim scale --measure leaf,root

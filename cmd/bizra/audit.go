@@ -48,7 +48,8 @@ next audit continues where this one ended, even after an interruption.
 Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra audit --backup /backup/eu --federation federation.json
   bizra audit --node http://127.0.0.1:8420 --federation federation.json --dir audit-eu
-  bizra audit --node http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
+  bizra audit --node http://10.0.0.7:8420 --federation federation.json \
+      --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: opts.run,
 	}
 

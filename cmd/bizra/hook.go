@@ -32,7 +32,8 @@ Everything that the hooks of a user need is in ~/.bizra (or $BIZRA_HOME). hook.j
     "nodes": ["http://127.0.0.1:8420"],   nodes of one region, in order of preference
     "name": "ada-laptop",                 begins the agent_id of each CLI: ada-laptop.claude-code
     "person": "ada@laptop",               who is responsible for the agents; each proof names this person
-    "record": "digest",                   digest: the region gets keyed digests of inputs and results; full: their texts too
+    "record": "digest",                   digest: the region gets keyed digests of inputs and results;
+                                          full: their texts too
     "on_pass": "defer"                    defer: for harmless calls the CLI asks you as usual; allow: it does not ask
   }
 

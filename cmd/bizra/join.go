@@ -128,7 +128,9 @@ func showMembership(cmd *cobra.Command, membership *install.Membership) error {
 URL is a server of that region, %s on the server itself. FILE is the operator's key.
 If the server requires tokens, the operator first sets %s to one with the role operator.
 Until then, %s.
-%s`, name, when, cmp.Or(settings.UserName(), "OWNER"), strings.Join(membership.Unregistered, " \\\n    "), nodeDefault, tokenVariable, until, teamLogHelp)
+%s`,
+		name, when, cmp.Or(settings.UserName(), "OWNER"), strings.Join(membership.Unregistered, " \\\n    "),
+		nodeDefault, tokenVariable, until, teamLogHelp)
 }
 
 const teamLogHelp = `

@@ -171,7 +171,8 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 // givenBack warns that a lost entry no longer takes away what it took.
-const givenBack = `WARNING: what the region took away after %s is valid again. Start the node where agents cannot reach it, and first repeat
+const givenBack = `WARNING: what the region took away after %s is valid again.
+Start the node where agents cannot reach it, and first repeat
   - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra text erase"),
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
 Approvals, join tokens and credits that were used since then can be used again.`

@@ -28,7 +28,8 @@ func newTokenCommand() *cobra.Command {
 the entries of the region's ledger, with their payloads, until the token expires. The region's nodes must have the
 public key of --key in their option --reader. The command itself needs no node.`,
 		Example: `  bizra token --key reader.key --origin demo/eu --valid 1h
-  curl -H "Authorization: Bearer $(bizra token --key reader.key --origin demo/eu)" http://127.0.0.1:8420/tile/entries/000`,
+  curl -H "Authorization: Bearer $(bizra token --key reader.key --origin demo/eu)" \
+      http://127.0.0.1:8420/tile/entries/000`,
 		RunE: opts.run,
 	}
 
