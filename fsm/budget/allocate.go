@@ -93,6 +93,8 @@ func signals(t Tier) (depth, tracks int64) {
 	return min(depthFull, int64(t)+2), min(tracksFull, 1+int64(t)/2)
 }
 
+// complexity returns a weighted mean of four signals, each from 0 to 1: depth (7), tracks (3), effort (6) and
+// completion (9). The conversions to float64 round each product, so that no processor can fuse it with the sum.
 func (r Request) complexity() float64 {
 	depth, tracks := signals(r.Task.Tier())
 	gap := KnowledgeGapDefault
@@ -129,6 +131,9 @@ func Allocate(r Request) (Allocation, error) {
 	}
 
 	tier = min(tier, Mega)
+
+	// At full depth the time is 1 + 2.5 times the tier's base, and so are the tokens at full tracks. The whole numbers
+	// use 5/2 for 2.5.
 	b := &bases[tier]
 	return Allocation{
 		Task:             r.Task,

@@ -168,7 +168,7 @@ func TestTables(t *testing.T) {
 		t.Errorf("names of a newer program are read as %v and %v", tier, task)
 	}
 	if s := budget.Tier(9).String() + budget.Task(99).String(); s != "tier(9)task(99)" {
-		t.Error(s)
+		t.Errorf("an unknown tier and task print as %q, want tier(9)task(99)", s)
 	}
 }
 
@@ -248,7 +248,7 @@ func FuzzParseTask(f *testing.F) {
 func TestLimits(t *testing.T) {
 	long := strings.Repeat("a", budget.TextBytesMax)
 	if text, err := budget.Measure(long); err != nil || text.Length != len(long) {
-		t.Errorf("%+v, %v", text, err)
+		t.Errorf("Measure of the longest text = %+v, %v; want length %d", text, err, len(long))
 	}
 	if _, err := budget.Measure(long + "a"); !errors.Is(err, budget.ErrText) {
 		t.Errorf("a byte more: %v", err)

@@ -16,7 +16,8 @@ func CheckAdoption(was *federation.Document, a *fsm.Adoption) (*federation.Docum
 
 // ErrRemoval means that a verifier relies on two regions, and the recovery key of one has removed the other. That is
 // allowed if the other never voted, but no signature can prove it.
-var ErrRemoval = errors.New("the recovery key of one region removed the other region, and nothing proves that it never voted: get the newest document from a source that you trust")
+var ErrRemoval = errors.New("the recovery key of one region removed the other region, " +
+	"and nothing proves that it never voted: get the newest document from a source that you trust")
 
 // Chain follows the versions of a federation document. Use one Chain for all versions of a ledger or a bundle.
 type Chain struct {
@@ -32,8 +33,11 @@ func (c *Chain) Next(trusted, was *federation.Document, a *fsm.Adoption) (*feder
 	if err != nil {
 		return nil, err
 	}
+
+	// A trusted document of this or a later version vouches for the change, so it needs no other proof.
 	vouched := trusted != nil && trusted.Version >= next.Version
-	if a.Proof != nil && len(was.Regions) > 1 && !c.alone && !vouched {
+	isRemoval := a.Proof != nil && len(was.Regions) > 1
+	if isRemoval && !c.alone && !vouched {
 		return nil, ErrRemoval
 	}
 	c.alone = len(was.Regions) == 1 && !vouched
@@ -46,16 +50,20 @@ func (c *Chain) Next(trusted, was *federation.Document, a *fsm.Adoption) (*feder
 func follow(trusted *federation.Document, version int64, documents []fsm.Adoption) (*federation.Document, error) {
 	var chain Chain
 	doc := trusted
-	last := (*federation.Document)(nil)
+	var last *federation.Document
 	for i := range documents {
 		next, err := chain.inBundle(trusted, last, &documents[i])
 		if err != nil {
-			return nil, fmt.Errorf("version %d of the federation document cannot come after the one before it in the bundle: %w", documents[i].Version, err)
+			return nil, fmt.Errorf(
+				"version %d of the federation document cannot come after the one before it in the bundle: %w",
+				documents[i].Version, err)
 		}
 		if next.Version == trusted.Version && next.Digest() != trusted.Digest() {
 			return nil, fmt.Errorf("%w: the bundle has another version %d than the given one",
 				ErrOtherDocument, next.Version)
 		}
+
+		// Trust begins at the trusted version, and passes from there to each successor.
 		if next.Version == trusted.Version || doc == last {
 			doc = next
 		}

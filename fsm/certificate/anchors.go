@@ -52,13 +52,15 @@ func (p Path) Proves(i int) string {
 	says := "valid: the signers executed the entry"
 	by := "verified here"
 	if i < len(p)-1 {
-		says = fmt.Sprintf("never rewritten: the anchor of %s extends its earlier ones, but says nothing about validity", p[i+1].Child)
+		says = fmt.Sprintf(
+			"never rewritten: the anchor of %s extends its earlier ones, but says nothing about validity", p[i+1].Child)
 	}
 	if i > 0 {
 		by = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
 	}
-	return fmt.Sprintf("signed by %s (%s); %s",
-		strings.Join(append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...), ", "), by, says)
+
+	signers := append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...)
+	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), by, says)
 }
 
 // Path checks that each anchor was accepted, and is included under the certificate above it. It does not verify the
@@ -149,6 +151,7 @@ func readAnchor(in Included, above *checkpoint.Checkpoint) (Level, error) {
 	return readLevel(child, certificate)
 }
 
+// cosignerLine matches the start of a signature line. Its groups are the signer's federation and region.
 var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/[0-9]{1,16})? `)
 
 // readLevel reads a certificate without its document. It checks the names of the signers, but not their signatures.
@@ -158,9 +161,10 @@ func readLevel(child string, certificate []byte) (Level, error) {
 		return Level{}, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	l := Level{Child: child, Checkpoint: c, certificate: certificate}
+	level := Level{Child: child, Checkpoint: c, certificate: certificate}
 	last := ""
-	first, others, _ := strings.Cut(string(certificate[len(c.Body())+1:]), "\n")
+	signatures := string(certificate[len(c.Body())+1:])
+	first, others, _ := strings.Cut(signatures, "\n")
 	if !strings.HasPrefix(first, "— "+c.Origin+" ") {
 		return Level{}, fmt.Errorf("%w: the first signature is not that of %s", ErrCertificate, c.Origin)
 	}
@@ -168,11 +172,13 @@ func readLevel(child string, certificate []byte) (Level, error) {
 	for line := range strings.Lines(others) {
 		m := cosignerLine.FindStringSubmatch(line)
 		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= last {
-			return Level{}, fmt.Errorf("%w: the cosigners of %s are not other regions of its federation, sorted, each once", ErrCertificate, c.Origin)
+			return Level{}, fmt.Errorf(
+				"%w: the cosigners of %s are not other regions of its federation, sorted, each once",
+				ErrCertificate, c.Origin)
 		}
-		l.Cosigners = append(l.Cosigners, m[2])
+		level.Cosigners = append(level.Cosigners, m[2])
 		last = m[2]
 	}
 
-	return l, nil
+	return level, nil
 }

@@ -63,47 +63,54 @@ func Include(v ledger.View, index, size int64) (in Included, err error) {
 
 // Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
 func (b *Bundle) Marshal() ([]byte, error) {
-	text := append(append(b.Chain().appendMembers([]byte("{")), `,"entry":`...), b.Entry.Data...)
-	text = strconv.AppendInt(append(text, `,"format":`...), bundleFormat, 10)
-	text = b.Entry.appendInclusion(text)
+	data := b.Chain().appendMembers([]byte("{"))
+	data = append(data, `,"entry":`...)
+	data = append(data, b.Entry.Data...)
+	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
+	data = b.Entry.appendInclusion(data)
 	if p := b.State; p != nil {
-		text = pci.AppendString(append(text, `,"state":{"chunk":`...), base64.StdEncoding.EncodeToString(p.Chunk[:]))
-		text = appendPath(text, p.Path)
-		text = pci.AppendString(append(text, `,"record":`...), base64.StdEncoding.EncodeToString(p.Record))
-		text = pci.AppendString(append(text, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
-		text = append(pci.AppendString(append(text, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
+		data = pci.AppendString(append(data, `,"state":{"chunk":`...), base64.StdEncoding.EncodeToString(p.Chunk[:]))
+		data = appendPath(data, p.Path)
+		data = pci.AppendString(append(data, `,"record":`...), base64.StdEncoding.EncodeToString(p.Record))
+		data = pci.AppendString(append(data, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
+		data = append(pci.AppendString(append(data, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
 	}
 
 	if len(b.Texts) > 0 {
-		text = detached.AppendTexts(append(text, `,"texts":`...), b.Texts)
+		data = detached.AppendTexts(append(data, `,"texts":`...), b.Texts)
 	}
 
-	text = append(text, "}\n"...)
-	if _, err := ParseBundle(text); err != nil {
+	data = append(data, "}\n"...)
+	if _, err := ParseBundle(data); err != nil {
 		return nil, fmt.Errorf("encode a bundle: %w", err)
 	}
-	return text, nil
+	return data, nil
 }
 
-func (c *AnchorChain) appendMembers(text []byte) []byte {
+func (c *AnchorChain) appendMembers(data []byte) []byte {
 	if len(c.Anchors) > 0 {
-		text = append(text, `"anchors":[`...)
+		data = append(data, `"anchors":[`...)
 		for _, in := range c.Anchors {
-			text = append(in.appendInclusion(append(append(text, `{"entry":`...), in.Data...)), "},"...)
+			data = append(data, `{"entry":`...)
+			data = append(data, in.Data...)
+			data = in.appendInclusion(data)
+			data = append(data, "},"...)
 		}
-		text = append(text[:len(text)-1], "],"...)
+
+		// The closing bracket replaces the last comma.
+		data = append(data[:len(data)-1], "],"...)
 	}
 
-	text = pci.AppendString(append(text, `"certificate":`...), string(c.Certificate))
-	text = append(text, `,"documents":[`...)
+	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
+	data = append(data, `,"documents":[`...)
 	for i := range c.Documents {
 		if i > 0 {
-			text = append(text, ',')
+			data = append(data, ',')
 		}
-		text = c.Documents[i].AppendCanonical(text)
+		data = c.Documents[i].AppendCanonical(data)
 	}
 
-	return append(text, ']')
+	return append(data, ']')
 }
 
 func (in Included) appendInclusion(text []byte) []byte {
@@ -131,13 +138,16 @@ func ParseBundle(text []byte) (*Bundle, error) {
 	}
 
 	o := pci.ReadObject(v)
-	if f := o.Int("format"); !o.Has("certificate") {
+	f := o.Int("format")
+	if !o.Has("certificate") {
 		o.Fault("it has no certificate")
 	} else if f != bundleFormat {
 		o.Fault("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
 	}
 
-	b := readChain(o).Bundle(readIncluded(o))
+	chain := readChain(o)
+	entry := readIncluded(o)
+	b := chain.Bundle(entry)
 	if o.Has("state") {
 		b.State = readState(o.Object("state"), b.Entry.Index)
 	}
@@ -223,7 +233,9 @@ func readState(o *pci.Object, index int64) *fsm.SessionProof {
 	if !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
 		o.Fault("member state.record must be base64 of 1 to %d bytes", RecordBytesMax)
 	}
-	if !pci.DecodeHex(p.Rest[:], o.Text("rest", hex.EncodedLen(32))) || !pci.DecodeHex(p.Root[:], o.Text("root", hex.EncodedLen(32))) {
+
+	digits := hex.EncodedLen(len(p.Root))
+	if !pci.DecodeHex(p.Rest[:], o.Text("rest", digits)) || !pci.DecodeHex(p.Root[:], o.Text("root", digits)) {
 		o.Fault("members state.rest and state.root must be 64 lower-case hexadecimal digits")
 	}
 

@@ -58,7 +58,7 @@ func TestBundle(t *testing.T) {
 	k := newKept(t)
 	v := certificate.VerifyBundle(k.text(t, nil), k.Document())
 	if !v.Valid() || names(v) != "form holds, document holds, certificate holds, inclusion holds, entry holds, signature holds, state holds" {
-		t.Fatalf("%s: %v", names(v), v.Err())
+		t.Fatalf("VerifyBundle has the steps %s and error %v, want all seven to hold", names(v), v.Err())
 	}
 	if v.Checkpoint.Size != k.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != k.last.Index || v.Session.Tips[0].Hash.String() != k.last.Head {
 		t.Errorf("verdict %+v", v)
@@ -98,7 +98,7 @@ func TestBundleForms(t *testing.T) {
 	} {
 		v := certificate.VerifyBundle(tt.text, k.Document())
 		if !v.Valid() || !strings.Contains(v.Steps[len(v.Steps)-1].Result, tt.want) {
-			t.Errorf("%s: %+v", name, v.Steps)
+			t.Errorf("%s: VerifyBundle has the steps %+v, want a valid bundle ending with %q", name, v.Steps, tt.want)
 		}
 	}
 }
@@ -111,12 +111,12 @@ func TestBundleOfRefusalAndEnd(t *testing.T) {
 	seal := r.Seal()
 	v := certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, active.Index+1, "").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "refused, REJECT_INVARIANT_FAILED (step-not-allowed)") {
-		t.Errorf("%+v", v.Steps)
+		t.Errorf("the bundle of a refused step has %+v, want it valid and naming step-not-allowed", v.Steps)
 	}
 
 	v = certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, 0, "s1").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[6].Result, "session s1 had ended") {
-		t.Errorf("%+v", v.Steps)
+		t.Errorf("the bundle of an ended session has %+v, want it valid and saying that s1 had ended", v.Steps)
 	}
 }
 

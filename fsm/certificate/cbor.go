@@ -10,8 +10,17 @@ import (
 //nolint:gochecknoglobals // constant; their options are valid
 var (
 	// A nil slice is encoded as an empty one, so null is never canonical. Each message then has exactly one encoding.
-	encoding, _ = cbor.EncOptions{Sort: cbor.SortCoreDeterministic, IndefLength: cbor.IndefLengthForbidden, NilContainers: cbor.NilContainerAsEmpty}.EncMode()
-	decoding, _ = cbor.DecOptions{IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden, MaxNestedLevels: 4, UTF8: cbor.UTF8RejectInvalid}.DecMode()
+	encoding, _ = cbor.EncOptions{
+		Sort:          cbor.SortCoreDeterministic,
+		IndefLength:   cbor.IndefLengthForbidden,
+		NilContainers: cbor.NilContainerAsEmpty,
+	}.EncMode()
+	decoding, _ = cbor.DecOptions{
+		IndefLength:     cbor.IndefLengthForbidden,
+		TagsMd:          cbor.TagsForbidden,
+		MaxNestedLevels: 4,
+		UTF8:            cbor.UTF8RejectInvalid,
+	}.DecMode()
 )
 
 // Marshal encodes a message of fixed type in core deterministic CBOR.

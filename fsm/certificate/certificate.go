@@ -80,16 +80,16 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 // lines are left out, because one would make the whole note invalid. It uses exactly as many signatures as a quorum
 // needs, the first by region name, and returns [ErrTooFew] if there are not enough.
 func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Document) ([]byte, error) {
-	c, body, err := readBody(checkpointNote, doc)
+	point, body, err := readBody(checkpointNote, doc)
 	if err != nil {
 		return nil, fmt.Errorf("assemble a certificate: %w", err)
 	}
 
-	origin, known := doc.Region(c.Region())
+	origin, known := doc.Region(point.Region())
 	if !known {
-		return nil, fmt.Errorf("assemble a certificate: the document has no region %q", c.Region())
+		return nil, fmt.Errorf("assemble a certificate: the document has no region %q", point.Region())
 	}
-	if _, err := checkpoint.Open(checkpointNote, c.Origin, origin.LogKey); err != nil {
+	if _, err := checkpoint.Open(checkpointNote, point.Origin, origin.LogKey); err != nil {
 		return nil, fmt.Errorf("assemble a certificate: %w", err)
 	}
 
@@ -101,7 +101,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 		if !given || needed == 0 {
 			continue
 		}
-		if _, err := checkLine(c, body, line, doc, doc.Regions[i].Name); err != nil {
+		if _, err := checkLine(point, body, line, doc, doc.Regions[i].Name); err != nil {
 			faults = append(faults, err)
 			continue
 		}
@@ -110,7 +110,9 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	}
 
 	if needed > 0 {
-		return nil, errors.Join(append([]error{fmt.Errorf("assemble a certificate of %q at size %d: %w: %d more needed", c.Origin, c.Size, ErrTooFew, needed)}, faults...)...)
+		tooFew := fmt.Errorf("assemble a certificate of %q at size %d: %w: %d more needed",
+			point.Origin, point.Size, ErrTooFew, needed)
+		return nil, errors.Join(append([]error{tooFew}, faults...)...)
 	}
 	if _, _, err := Verify(made, doc); err != nil {
 		return nil, fmt.Errorf("assemble a certificate: %w", err)

@@ -29,7 +29,7 @@ func NewAnchorChain(v *fsm.View, seal *fsm.Seal) (c *AnchorChain, err error) {
 
 // documentsFor returns the documents of a bundle whose certificate names a version. If they do not fit, it leaves out
 // the oldest ones.
-func documentsFor(v *fsm.View, version int64) (list []fsm.Adoption, err error) {
+func documentsFor(view *fsm.View, version int64) (list []fsm.Adoption, err error) {
 	size := 0
 	add := func(a *fsm.Adoption) bool {
 		size += len(a.Document)
@@ -40,7 +40,13 @@ func documentsFor(v *fsm.View, version int64) (list []fsm.Adoption, err error) {
 		return true
 	}
 
-	err = v.Adoptions(func(a *fsm.Adoption) bool { return a.Version > version || add(a) })
+	// The adoptions come newest first.
+	err = view.Adoptions(func(a *fsm.Adoption) bool {
+		if a.Version > version {
+			return true
+		}
+		return add(a)
+	})
 	if err != nil || len(list) == 0 {
 		return nil, err
 	}
@@ -50,13 +56,18 @@ func documentsFor(v *fsm.View, version int64) (list []fsm.Adoption, err error) {
 		return nil, err
 	}
 
-	before, err := v.DocumentText(oldest.Previous)
+	before, err := view.DocumentText(oldest.Previous)
 	if err != nil {
 		return nil, err
 	}
-	if !add(&fsm.Adoption{Version: oldest.Version - 1, Document: before}) {
+
+	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the
+	// bundle can verify the signatures, so they are left out.
+	fits := add(&fsm.Adoption{Version: oldest.Version - 1, Document: before})
+	if !fits {
 		first := &list[len(list)-1]
-		first.Decision, first.Proof = nil, nil // nothing in the bundle can verify them
+		first.Decision = nil
+		first.Proof = nil
 	}
 
 	slices.Reverse(list)

@@ -58,7 +58,8 @@ func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 func (r *SignedRefusal) check() error {
 	name, _, _ := strings.Cut(r.Origin, "/")
 	origin := checkpoint.RegionOf(r.Origin)
-	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) && strings.IndexFunc(r.Detail, unicode.IsControl) < 0
+	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) &&
+		!strings.ContainsFunc(r.Detail, unicode.IsControl)
 	switch {
 	case !federation.IsName(r.Region) || !federation.IsName(name) || !federation.IsName(origin):
 		return fmt.Errorf("%w: region %.70q of origin line %.140q", ErrRefusal, r.Region, r.Origin)

@@ -44,10 +44,12 @@ type BundleReport struct {
 	Steps []Step
 	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were
 	// verified. It has one level if the entry is the trusted federation's own.
-	Path       Path
-	Above      int                    // levels of the bundle above the trusted federation. They were not verified, and are not in Path
-	Checkpoint *checkpoint.Checkpoint // of the last level. A child can choose any origin line, so only Path names the ledger
-	Cosigners  []string               // regions, without the origin
+	Path Path
+	// Above counts the levels of the bundle above the trusted federation. They were not verified, and are not in Path.
+	Above int
+	// Checkpoint is that of the last level. A child can choose any origin line, so only Path names the ledger.
+	Checkpoint *checkpoint.Checkpoint
+	Cosigners  []string // regions, without the origin
 	Entry      *fsm.Entry
 	Session    *session.Session // nil if the bundle does not prove one
 }
@@ -87,42 +89,53 @@ func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
 // If the bundle has anchors, doc is that of the root or of any federation on the path. The quorum of each parent has
 // verified the certificate of its child, and that it extends the one before.
 func VerifyBundleOf(text []byte, doc *federation.Document, expected string) *BundleReport {
-	a := &audit{doc: doc, expected: expected, report: &BundleReport{}}
-	a.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
+	checks := &audit{doc: doc, expected: expected, report: &BundleReport{}}
+	checks.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
 		b, err := ParseBundle(text)
 		if err != nil {
 			return "", err
 		}
-		a.bundle = b
+		checks.bundle = b
 		return fmt.Sprintf("%d bytes, strictly parsed", len(text)), nil
 	})
 
-	if a.bundle == nil {
-		return a.report
+	if checks.bundle == nil {
+		return checks.report
 	}
 
-	a.top = a.bundle.Certificate
-	a.documents = a.bundle.Documents
-	if len(a.bundle.Anchors) > 0 {
-		a.step("anchors", "that each anchor was accepted, and its path in the parent's ledger", "the root in the certificate above it", a.anchors)
+	checks.top = checks.bundle.Certificate
+	checks.documents = checks.bundle.Documents
+	if len(checks.bundle.Anchors) > 0 {
+		checks.step("anchors", "that each anchor was accepted, and its path in the parent's ledger",
+			"the root in the certificate above it", checks.anchors)
 	}
 
-	a.step("document", "the federation document that the certificate names", fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name), a.document)
-	a.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", fmt.Sprintf("the document's keys, %d of %d regions needed",
-		federation.Quorum(len(doc.Regions)), len(doc.Regions)), a.certificate)
-	a.step("inclusion", "the entry's leaf hash and the path from it", "the certified root of the ledger", a.inclusion)
-	a.step("entry", "the region, index and time in the entry", "the certificate's origin line and time, and the position in the tree", a.entry)
-	a.step("signature", "the proof's signature over its digest", "the public key in the proof", a.signature)
-	if len(a.bundle.Texts) > 0 {
-		a.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof", a.texts)
+	givenDocument := fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name)
+	checks.step("document", "the federation document that the certificate names", givenDocument, checks.document)
+
+	regions := len(doc.Regions)
+	keys := fmt.Sprintf("the document's keys, %d of %d regions needed", federation.Quorum(regions), regions)
+	checks.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", keys,
+		checks.certificate)
+
+	checks.step("inclusion", "the entry's leaf hash and the path from it", "the certified root of the ledger",
+		checks.inclusion)
+	checks.step("entry", "the region, index and time in the entry",
+		"the certificate's origin line and time, and the position in the tree", checks.entry)
+	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
+	if len(checks.bundle.Texts) > 0 {
+		checks.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof",
+			checks.texts)
 	}
-	if a.bundle.State != nil {
-		a.step("state", "the session's state after the entry, and that no later entry changed it", "the certified state commitment", a.state)
+	if checks.bundle.State != nil {
+		checks.step("state", "the session's state after the entry, and that no later entry changed it",
+			"the certified state commitment", checks.state)
 	}
-	if len(a.bundle.Anchors) > 0 || expected != "" {
-		a.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"), a.path)
+	if len(checks.bundle.Anchors) > 0 || expected != "" {
+		checks.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"),
+			checks.path)
 	}
-	return a.report
+	return checks.report
 }
 
 type audit struct {
@@ -136,6 +149,7 @@ type audit struct {
 	failed    bool
 }
 
+// step runs a check, unless an earlier one has failed, and adds it to the report.
 func (a *audit) step(name, checked, against string, run func() (string, error)) {
 	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
 	if !a.failed {
@@ -143,7 +157,9 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 		s.Status = Holds
 		s.Result = result
 		if err != nil {
-			s.Status, s.Result, a.failed = Fails, err.Error(), true
+			s.Status = Fails
+			s.Result = err.Error()
+			a.failed = true
 		}
 	}
 	a.report.Steps = append(a.report.Steps, s)
@@ -187,30 +203,36 @@ func (a *audit) path() (string, error) {
 		"That has its own rules and agents: if you trust it, name it as the expected ledger (--ledger)", found)
 }
 
+// document advances a.doc from the trusted document to the version that the certificate names.
 func (a *audit) document() (string, error) {
-	c, err := fsm.UnverifiedCheckpoint(a.top)
+	point, err := fsm.UnverifiedCheckpoint(a.top)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
-	was, foreign := a.doc.Version, c.Federation() != a.doc.Name
-	a.doc, err = follow(a.doc, c.Document, a.documents)
+	trustedVersion := a.doc.Version
+	foreign := point.Federation() != a.doc.Name
+	a.doc, err = follow(a.doc, point.Document, a.documents)
 	if err == nil {
-		err = CheckDocument(c, a.doc)
+		err = CheckDocument(point, a.doc)
 	}
 	if err != nil && len(a.below) > 0 {
-		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, or the very version that a level names", err)
+		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, "+
+			"or the very version that a level names", err)
 	} else if err != nil && foreign {
-		err = fmt.Errorf("%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
+		err = fmt.Errorf(
+			"%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
 	}
 
 	if err != nil {
 		return "", err
 	}
-	if was < c.Document {
-		return fmt.Sprintf("version %d, adopted after version %d with signatures of the regions or their operators; digest %x", c.Document, was, c.DocumentDigest), nil
+	if trustedVersion < point.Document {
+		return fmt.Sprintf(
+			"version %d, adopted after version %d with signatures of the regions or their operators; digest %x",
+			point.Document, trustedVersion, point.DocumentDigest), nil
 	}
-	return fmt.Sprintf("the same: version %d, digest %x", c.Document, c.DocumentDigest), nil
+	return fmt.Sprintf("the same: version %d, digest %x", point.Document, point.DocumentDigest), nil
 }
 
 func (a *audit) certificate() (string, error) {
@@ -276,21 +298,21 @@ func (a *audit) entry() (string, error) {
 		of = a.report.Path.String()
 	}
 
-	told := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
+	summary := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
 	if e.Envelope == nil {
-		return told + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
+		return summary + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
 	}
 
-	told += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
+	summary += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
 	if e.Outcome.Code != pci.Success {
-		return told + fmt.Sprintf("refused, %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
+		return summary + fmt.Sprintf("refused, %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
 	}
 
-	told += "accepted"
+	summary += "accepted"
 	if e.Outcome.Head != "" {
-		told += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
+		summary += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
 	}
-	return told, nil
+	return summary, nil
 }
 
 func (a *audit) signature() (string, error) {

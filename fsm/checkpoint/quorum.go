@@ -28,8 +28,11 @@ func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (
 	if !ok {
 		return nil, fmt.Errorf("its text is not the body of a checkpoint of %q", c.Origin)
 	}
-	if n, want := strings.Count(rest, "\n"), federation.Quorum(len(doc.Regions)); n != want || !strings.HasSuffix(rest, "\n") {
-		return nil, fmt.Errorf("it has %d signatures instead of %d", n, want)
+
+	signatures := strings.Count(rest, "\n")
+	quorum := federation.Quorum(len(doc.Regions))
+	if signatures != quorum || !strings.HasSuffix(rest, "\n") {
+		return nil, fmt.Errorf("it has %d signatures instead of %d", signatures, quorum)
 	}
 
 	var signers []string
@@ -63,14 +66,21 @@ func verifyLine(line, name string, r *federation.Region, origin bool, body []byt
 		timeBytes = 0
 	}
 
-	text, named := strings.CutPrefix(line, "— "+name+" ")
-	b, ok := pci.DecodeBase64(strings.TrimSuffix(text, "\n"))
-	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', kind}, key[:]))
-	if !named || !ok || len(b) != 4+timeBytes+ed25519.SignatureSize || !slices.Equal(b[:4], id[:4]) {
+	// A signature line holds the key's ID, the time if it is a cosignature, and the signature.
+	const idBytes = 4
+	encoded, named := strings.CutPrefix(line, "— "+name+" ")
+	data, ok := pci.DecodeBase64(strings.TrimSuffix(encoded, "\n"))
+	if !named || !ok || len(data) != idBytes+timeBytes+ed25519.SignatureSize {
 		return false
 	}
-	if !origin {
-		body = fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", binary.BigEndian.Uint64(b[4:]), body)
+
+	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', kind}, key[:]))
+	if !slices.Equal(data[:idBytes], id[:idBytes]) {
+		return false
 	}
-	return ed25519.Verify(key[:], body, b[4+timeBytes:])
+
+	if !origin {
+		body = fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", binary.BigEndian.Uint64(data[idBytes:]), body)
+	}
+	return ed25519.Verify(key[:], body, data[idBytes+timeBytes:])
 }

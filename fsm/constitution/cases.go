@@ -78,8 +78,14 @@ var errNoCases = errors.New("no cases found: put them into files named *.yaml or
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
-		if ext := path.Ext(name); err != nil || entry.IsDir() || ext != ".yaml" && ext != ".yml" {
+		if err != nil {
 			return err
+		}
+
+		ext := path.Ext(name)
+		isYAML := ext == ".yaml" || ext == ".yml"
+		if entry.IsDir() || !isYAML {
+			return nil
 		}
 
 		text, err := fs.ReadFile(fsys, name)
@@ -114,14 +120,16 @@ func parseCases(text []byte) ([]Case, Problems) {
 		return nil, problems
 	}
 	if root.kind != listNode {
-		return nil, Problems{{Line: 1, Column: 1, Message: fmt.Sprintf("must be a sequence of cases, not %s: keep constitutions and other files out of this folder", root.what())}}
+		message := fmt.Sprintf(
+			"must be a sequence of cases, not %s: keep constitutions and other files out of this folder", root.what())
+		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
 
-	r := &reader{}
-	elems := r.sequence(root, "", CasesMax)
+	parser := &reader{}
+	elems := parser.sequence(root, "", CasesMax)
 	cases := make([]Case, 0, len(elems))
 	for i, e := range elems {
-		m := r.mapping(e, fmt.Sprintf("[%d]", i), "name", "expect", "rule", "effects")
+		m := parser.mapping(e, fmt.Sprintf("[%d]", i), "name", "expect", "rule", "effects")
 		if m == nil {
 			continue
 		}
@@ -135,25 +143,27 @@ func parseCases(text []byte) ([]Case, Problems) {
 		if expect != "" {
 			c.Expect = effect.Verdict(expect)
 			if c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
-				r.fault(m.get("expect"), m.member("expect"), "%q is not a decision: it must be allow, ask or deny", shortened(expect))
+				parser.fault(m.get("expect"), m.member("expect"), "%q is not a decision: it must be allow, ask or deny",
+					shortened(expect))
 			}
 		}
 
 		if c.Expect == effect.Allow && c.Rule != "" {
-			r.fault(m.get("rule"), m.member("rule"), "no rule allows a call: leave the member out")
+			parser.fault(m.get("rule"), m.member("rule"), "no rule allows a call: leave the member out")
 		}
 
 		c.Effects = m.effects()
 		cases = append(cases, c)
 	}
 
-	return cases, r.problems
+	return cases, parser.problems
 }
 
 func (m *mapping) effects() []effect.Effect {
 	var effects []effect.Effect
 	for i, n := range m.r.sequence(m.get("effects"), m.member("effects"), effect.Max) {
-		e := m.r.mapping(n, fmt.Sprintf("%s[%d]", m.member("effects"), i), "does", "what", "where", "labels", "whole", "lost")
+		at := fmt.Sprintf("%s[%d]", m.member("effects"), i)
+		e := m.r.mapping(n, at, "does", "what", "where", "labels", "whole", "lost")
 		if e == nil {
 			continue
 		}

@@ -28,7 +28,7 @@ func TestCases(t *testing.T) {
 	c := defaultConstitution(t)
 	results := c.Run(cases)
 	if report, ok := constitution.Report(results); !ok {
-		t.Error(report)
+		t.Errorf("the default rules fail some cases, want none:\n%s", report)
 	}
 
 	named := map[string]bool{}

@@ -67,9 +67,11 @@ type Thresholds struct {
 
 // Limits says who may send proofs, and how many.
 type Limits struct {
-	RefusalsPerMinute        int64 // refused proofs that become entries, for each key and minute of log time
-	StateMismatchesPerMinute int64 // the same for STATE_MISMATCH and refusals by a rule, which happen to honest agents too
-	OpenRegistration         bool  // the first accepted proof of an unknown agent registers it
+	RefusalsPerMinute int64 // refused proofs that become entries, for each key and minute of log time
+	// StateMismatchesPerMinute is the same for STATE_MISMATCH and refusals by a rule, which happen to honest agents
+	// too.
+	StateMismatchesPerMinute int64
+	OpenRegistration         bool // the first accepted proof of an unknown agent registers it
 
 	// An agent's quotas for a minute and for a day of log time: the number of its proofs that become entries, and their
 	// bytes, including session records and texts beside them. Operators have no quota.

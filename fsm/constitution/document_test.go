@@ -52,7 +52,7 @@ func TestDefault(t *testing.T) {
 		t.Errorf("hash %q, %v; the document's is %q", hash, err, c.PolicyHash())
 	}
 	if problems := constitution.Lint(constitution.DefaultText()); len(problems) != 0 {
-		t.Error(problems)
+		t.Errorf("Lint of the default text = %v, want no problems", problems)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 	for i, text := range texts {
 		hash, err := constitution.Hash([]byte(text))
 		if err != nil {
-			t.Fatalf("%d: %v", i, err)
+			t.Fatalf("Hash of text %d: %v", i, err)
 		}
 		if first == "" {
 			first = hash

@@ -43,14 +43,17 @@ func parse(text []byte) (*Constitution, Problems) {
 		return nil, problems
 	}
 	if base != nil {
-		if _, err := ParseCanonical(c.Canonical()); err != nil { // the sum may exceed a limit
-			r.fault(r.mapping(root, "").get("extends"), "extends", "is too much with this document's own labels and rules: %v", err)
+		// Both documents are within the limits, but their sum may not be.
+		if _, err := ParseCanonical(c.Canonical()); err != nil {
+			r.fault(r.mapping(root, "").get("extends"), "extends",
+				"is too much with this document's own labels and rules: %v", err)
 			return nil, r.problems
 		}
 	}
 
 	if n := len(c.Canonical()); n > DocumentBytesMax {
-		return nil, Problems{{Line: 1, Column: 1, Message: fmt.Sprintf("the canonical form has %d bytes: at most %d", n, DocumentBytesMax)}}
+		message := fmt.Sprintf("the canonical form has %d bytes: at most %d", n, DocumentBytesMax)
+		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
 	return c, nil
 }
@@ -91,10 +94,10 @@ func (r *reader) fault(n *node, path, format string, args ...any) {
 
 // readDocument reads a document. base is the constitution that it extends, or nil.
 func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
-	r := &reader{}
-	c := withDefaults()
-	if !r.knowsVersion(root) {
-		return nil, r.problems // further faults may only come from the other version
+	parser := &reader{}
+	doc := withDefaults()
+	if !parser.knowsVersion(root) {
+		return nil, parser.problems // further faults may only come from the other version
 	}
 
 	known := []string{"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "rules"}
@@ -102,28 +105,28 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		known = append(known, "extends")
 	}
 
-	m := r.mapping(root, "", known...)
+	m := parser.mapping(root, "", known...)
 	if m == nil {
-		return nil, r.problems
+		return nil, parser.problems
 	}
 
-	r.readThresholds(m.get("thresholds"), &c.Thresholds)
-	r.readLimits(m.get("limits"), &c.Limits)
-	r.readSpending(m.get("spending"), &c.Spending)
-	r.readBreaker(m.get("breaker"), &c.Breaker)
-	r.readComposite(m.get("composite"), &c.Composite)
-	c.Labels = r.readLabels(m.get("labels"))
+	parser.readThresholds(m.get("thresholds"), &doc.Thresholds)
+	parser.readLimits(m.get("limits"), &doc.Limits)
+	parser.readSpending(m.get("spending"), &doc.Spending)
+	parser.readBreaker(m.get("breaker"), &doc.Breaker)
+	parser.readComposite(m.get("composite"), &doc.Composite)
+	doc.Labels = parser.readLabels(m.get("labels"))
 	if base != nil {
-		c.Labels = addLabels(c.Labels, base.Labels)
+		doc.Labels = addLabels(doc.Labels, base.Labels)
 	}
 
-	c.Rules = r.readRules(m.get("rules"), c.Labels)
+	doc.Rules = parser.readRules(m.get("rules"), doc.Labels)
 	if base != nil {
-		c.Rules = addRules(c.Rules, base.Rules)
+		doc.Rules = addRules(doc.Rules, base.Rules)
 	}
 
-	r.checkExceptions(root, &c)
-	return &c, r.problems
+	parser.checkExceptions(root, &doc)
+	return &doc, parser.problems
 }
 
 func (r *reader) knowsVersion(root *node) bool {
@@ -137,7 +140,8 @@ func (r *reader) knowsVersion(root *node) bool {
 	default:
 		m.int("version", &version, 0, math.MaxInt64)
 		if version != Version && len(r.problems) == 0 {
-			r.fault(at, "version", "%d is not known to this program: it reads version %d; a newer bizra may read it", version, Version)
+			r.fault(at, "version", "%d is not known to this program: it reads version %d; a newer bizra may read it",
+				version, Version)
 		}
 	}
 
@@ -169,7 +173,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 		if at == nil {
 			at = m.get("timestamp_window_ms")
 		}
-		r.fault(at, "thresholds.nonce_window_ms", "%d is too short: it must be longer than twice timestamp_window_ms, so at least %d",
+		r.fault(at, "thresholds.nonce_window_ms",
+			"%d is too short: it must be longer than twice timestamp_window_ms, so at least %d",
 			t.NonceWindowMillis, 2*t.TimestampWindowMillis+1)
 	}
 }
@@ -196,30 +201,33 @@ const muteMillisMax = 7 * 24 * 3_600_000
 // restoreMax is less than 0.83, the reputation of an agent whose proofs all succeed.
 const restoreMax = 0.8
 
-func (r *reader) readBreaker(n *node, b *Breaker) {
-	m := r.mapping(n, "breaker", "after", "throttle_below", "mute_below", "restore_above", "throttled_per_minute", "mute_after",
-		"mute_ms", "mute_ms_max", "probation_failures")
+func (r *reader) readBreaker(n *node, breaker *Breaker) {
+	m := r.mapping(n, "breaker", "after", "throttle_below", "mute_below", "restore_above", "throttled_per_minute",
+		"mute_after", "mute_ms", "mute_ms_max", "probation_failures")
 	if m == nil {
 		return
 	}
 
-	m.int("after", &b.After, 1, countMax)
-	m.float("throttle_below", &b.ThrottleBelow, restoreMax)
-	m.float("mute_below", &b.MuteBelow, restoreMax)
-	m.float("restore_above", &b.RestoreAbove, restoreMax)
-	m.int("throttled_per_minute", &b.ThrottledPerMinute, 1, countMax)
-	m.int("mute_after", &b.MuteAfter, 1, countMax)
-	m.int("mute_ms", &b.MuteMillis, 1_000, muteMillisMax)
-	m.int("mute_ms_max", &b.MuteMillisMax, 1_000, muteMillisMax)
-	m.int("probation_failures", &b.ProbationFailures, 1, countMax)
+	m.int("after", &breaker.After, 1, countMax)
+	m.float("throttle_below", &breaker.ThrottleBelow, restoreMax)
+	m.float("mute_below", &breaker.MuteBelow, restoreMax)
+	m.float("restore_above", &breaker.RestoreAbove, restoreMax)
+	m.int("throttled_per_minute", &breaker.ThrottledPerMinute, 1, countMax)
+	m.int("mute_after", &breaker.MuteAfter, 1, countMax)
+	m.int("mute_ms", &breaker.MuteMillis, 1_000, muteMillisMax)
+	m.int("mute_ms_max", &breaker.MuteMillisMax, 1_000, muteMillisMax)
+	m.int("probation_failures", &breaker.ProbationFailures, 1, countMax)
 	switch {
 	case len(r.problems) > 0:
-	case b.MuteBelow > b.ThrottleBelow:
-		r.fault(n, "breaker.mute_below", "is %v: it must be at most throttle_below, which is %v", b.MuteBelow, b.ThrottleBelow)
-	case b.RestoreAbove <= b.ThrottleBelow:
-		r.fault(n, "breaker.restore_above", "is %v: it must be above throttle_below, which is %v", b.RestoreAbove, b.ThrottleBelow)
-	case b.MuteMillisMax < b.MuteMillis:
-		r.fault(n, "breaker.mute_ms_max", "is %d: it must be at least mute_ms, which is %d", b.MuteMillisMax, b.MuteMillis)
+	case breaker.MuteBelow > breaker.ThrottleBelow:
+		r.fault(n, "breaker.mute_below", "is %v: it must be at most throttle_below, which is %v",
+			breaker.MuteBelow, breaker.ThrottleBelow)
+	case breaker.RestoreAbove <= breaker.ThrottleBelow:
+		r.fault(n, "breaker.restore_above", "is %v: it must be above throttle_below, which is %v",
+			breaker.RestoreAbove, breaker.ThrottleBelow)
+	case breaker.MuteMillisMax < breaker.MuteMillis:
+		r.fault(n, "breaker.mute_ms_max", "is %d: it must be at least mute_ms, which is %d",
+			breaker.MuteMillisMax, breaker.MuteMillis)
 	}
 }
 
@@ -249,7 +257,8 @@ func (r *reader) readComposite(n *node, c *Composite) {
 	case c.Weights == (Weights{}):
 		r.fault(m.get("weights"), "composite.weights", "all are 0: at least one must be greater")
 	case c.Rule == Product && c.Weights != Weights{1, 1, 1, 1}:
-		r.fault(m.get("weights"), "composite.weights", "have an effect only with the rule %s: with %s, they must be 1", Geometric, Product)
+		r.fault(m.get("weights"), "composite.weights", "have an effect only with the rule %s: with %s, they must be 1",
+			Geometric, Product)
 	}
 }
 
@@ -281,7 +290,8 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 
 	for _, name := range n.names {
 		if !slices.Contains(known, name.text) {
-			r.fault(name, m.member(shortened(name.text)), "is not known here: the members are %s", strings.Join(known, ", "))
+			r.fault(name, m.member(shortened(name.text)), "is not known here: the members are %s",
+				strings.Join(known, ", "))
 		}
 	}
 
@@ -441,7 +451,9 @@ func (m *mapping) bool(name string, to *bool) {
 	if n == nil {
 		return
 	}
-	if n.kind != scalarNode || n.text != "true" && n.text != "false" {
+
+	isBool := n.text == "true" || n.text == "false"
+	if n.kind != scalarNode || !isBool {
 		m.r.fault(n, m.member(name), "must be true or false, not %s", n.what())
 		return
 	}

@@ -22,10 +22,13 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	labels := make(map[string][]string, len(n.names))
 	for _, name := range n.names {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
-			r.fault(name, m.member(shortened(name.text)), "is not a label: a label has 1 to %d lower-case letters, digits and '-'", effect.LabelBytesMax)
+			r.fault(name, m.member(shortened(name.text)),
+				"is not a label: a label has 1 to %d lower-case letters, digits and '-'", effect.LabelBytesMax)
 			continue
 		}
-		labels[name.text] = nil // an empty list defines a label that only declarations give
+
+		// An empty list is allowed. It defines a label that only the declarations of tools give.
+		labels[name.text] = nil
 		if list := m.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
 			labels[name.text] = m.texts(name.text, PatternsMax, PatternBytesMax)
 		}
@@ -48,9 +51,12 @@ func (r *reader) readRules(n *node, labels map[string][]string) []effect.Rule {
 		if at := m.required("name", "message"); at != nil {
 			m.text("name", &rule.Name, NameBytesMax)
 			if !isRuleName(rule.Name) {
-				r.fault(at, path+".name", "%q is not a name: use lower-case letters, digits and -, and begin with a letter", rule.Name)
+				r.fault(at, path+".name",
+					"%q is not a name: use lower-case letters, digits and -, and begin with a letter", rule.Name)
 			} else if slices.ContainsFunc(rules, func(o effect.Rule) bool { return o.Name == rule.Name }) {
-				r.fault(at, path+".name", "%q is already the name of another rule: receipts contain the name, so it must be unique", rule.Name)
+				r.fault(at, path+".name",
+					"%q is already the name of another rule: receipts contain the name, so it must be unique",
+					rule.Name)
 			}
 		}
 
@@ -79,7 +85,8 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		rule.Decision = effect.Ask
 	}
 
-	match := m.r.mapping(n, m.member(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost", "unless_label")
+	match := m.r.mapping(n, m.member(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost",
+		"unless_label")
 	if match == nil {
 		return
 	}
@@ -93,6 +100,8 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	label := match.texts("label", LabelsMax, NameBytesMax)
 	unless := match.texts("unless_label", LabelsMax, NameBytesMax)
 	rule.Match = effect.Match{Does: does, What: what, Where: where, Label: label, UnlessLabel: unless}
+
+	// Each list is validated alone, so that a problem points to its own line.
 	for _, list := range []struct {
 		name  string
 		alone effect.Match
@@ -112,7 +121,8 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	match.set("lost", &rule.Match.Lost)
 	for _, label := range rule.Match.Label {
 		if _, defined := labels[label]; !defined {
-			m.r.fault(match.get("label"), match.member("label"), "%q is not defined: give its patterns under labels", label)
+			m.r.fault(match.get("label"), match.member("label"), "%q is not defined: give its patterns under labels",
+				label)
 		}
 	}
 }
@@ -122,14 +132,19 @@ func (r *reader) checkExceptions(root *node, c *Constitution) {
 	for _, rule := range c.Rules {
 		for _, label := range rule.Match.UnlessLabel {
 			if len(c.Labels[label]) > 0 {
-				r.fault(root, "labels."+label, "must have no patterns: the rule %s has it in unless_label, so an agent could avoid the rule by writing a word", rule.Name)
+				r.fault(root, "labels."+label, "must have no patterns: the rule %s has it in unless_label, "+
+					"so an agent could avoid the rule by writing a word", rule.Name)
 			}
 		}
 	}
 }
 
 func isRuleName(s string) bool {
-	return s != "" && len(s) <= NameBytesMax && 'a' <= s[0] && s[0] <= 'z' && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
+	if s == "" || len(s) > NameBytesMax {
+		return false
+	}
+	startsWithLetter := 'a' <= s[0] && s[0] <= 'z'
+	return startsWithLetter && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }
 
 // typed converts words to verbs, things or places, without validating them.

@@ -23,6 +23,7 @@ func (r *reader) readSpending(n *node, l *budget.Limits) {
 
 // dollars reads US dollars as a cost.
 func (m *mapping) dollars(name string, cost *int64) {
+	// usd stays negative if the field is absent or invalid.
 	usd := -1.0
 	m.float(name, &usd, dollarsMax)
 	if usd < 0 {
@@ -30,7 +31,8 @@ func (m *mapping) dollars(name string, cost *int64) {
 	}
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
 	if *cost == 0 {
-		m.r.fault(m.get(name), m.member(name), "is %s: it must be at least 0.000001; for no limit, leave the member out", m.get(name).text)
+		m.r.fault(m.get(name), m.member(name),
+			"is %s: it must be at least 0.000001; for no limit, leave the member out", m.get(name).text)
 	}
 }
 

@@ -56,7 +56,8 @@ func shortened(s string) string {
 // can hide from a reader what a document means.
 func parseYAML(text []byte) (*node, Problems) {
 	if len(text) > DocumentBytesMax {
-		return nil, Problems{{Line: 1, Column: 1, Message: fmt.Sprintf("the document has %d bytes: at most %d", len(text), DocumentBytesMax)}}
+		message := fmt.Sprintf("the document has %d bytes: at most %d", len(text), DocumentBytesMax)
+		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
 	if !utf8.Valid(text) {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is not valid UTF-8"}}
@@ -68,7 +69,8 @@ func parseYAML(text []byte) (*node, Problems) {
 		return nil, Problems{yamlProblem(err)}
 	}
 	if err := decoder.Decode(&second); err == nil {
-		return nil, Problems{{Line: second.Line, Column: second.Column, Message: "a second document: a constitution is one document, without ---"}}
+		const message = "a second document: a constitution is one document, without ---"
+		return nil, Problems{{Line: second.Line, Column: second.Column, Message: message}}
 	}
 	if len(document.Content) != 1 {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
@@ -98,40 +100,40 @@ func yamlProblem(err error) Problem {
 	return p
 }
 
-func (r *reader) readYAML(y *yaml.Node, path string, depth int) *node {
-	n := emptyNode(y)
+func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
+	result := emptyNode(source)
 	switch {
 	case depth > depthMax:
-		r.fault(n, path, "nested more than %d deep", depthMax)
-		return n
-	case y.Kind == yaml.AliasNode:
-		r.fault(n, path, "aliases (*%s) are not allowed: write the value out", y.Value)
-		return n
-	case y.Anchor != "":
-		r.fault(n, path, "anchors (&%s) are not allowed: write the value out wherever you need it", y.Anchor)
-	case y.Style&yaml.TaggedStyle != 0:
-		r.fault(n, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", y.Tag)
+		r.fault(result, path, "nested more than %d deep", depthMax)
+		return result
+	case source.Kind == yaml.AliasNode:
+		r.fault(result, path, "aliases (*%s) are not allowed: write the value out", source.Value)
+		return result
+	case source.Anchor != "":
+		r.fault(result, path, "anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
+	case source.Style&yaml.TaggedStyle != 0:
+		r.fault(result, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", source.Tag)
 	}
 
-	switch y.Kind {
+	switch source.Kind {
 	case yaml.MappingNode:
-		n.kind = mapNode
-		for i := 0; i+1 < len(y.Content); i += 2 {
-			r.readMember(n, y.Content[i], y.Content[i+1], path, depth)
+		result.kind = mapNode
+		for i := 0; i+1 < len(source.Content); i += 2 {
+			r.readMember(result, source.Content[i], source.Content[i+1], path, depth)
 		}
 	case yaml.SequenceNode:
-		n.kind = listNode
-		for i, e := range y.Content {
-			n.values = append(n.values, r.readYAML(e, path+"["+strconv.Itoa(i)+"]", depth+1))
+		result.kind = listNode
+		for i, e := range source.Content {
+			result.values = append(result.values, r.readYAML(e, path+"["+strconv.Itoa(i)+"]", depth+1))
 		}
 	default:
-		n.text = y.Value
-		if y.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
-			n.kind = textNode
+		result.text = source.Value
+		if source.Style&(yaml.DoubleQuotedStyle|yaml.SingleQuotedStyle|yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
+			result.kind = textNode
 		}
 	}
 
-	return n
+	return result
 }
 
 // emptyNode returns a node that has only the position of y.
@@ -180,7 +182,8 @@ func valueNode(v pci.Value) *node {
 			n.values = append(n.values, valueNode(e))
 		}
 	case pci.StringKind:
-		n.kind, n.text = textNode, v.String()
+		n.kind = textNode
+		n.text = v.String()
 	default:
 		n.text = string(v.AppendCanonical(nil))
 	}

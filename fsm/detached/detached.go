@@ -66,7 +66,9 @@ func digestOf(members []pci.Member) (d Digest, ok bool) {
 	var whole, finite bool
 	d.Length, whole = length.Value.Int64()
 	d.Entropy, finite = entropy.Value.Float64()
-	if !whole || !finite || d.Length < 1 || d.Length > TextBytesMax || !(d.Entropy >= 0 && d.Entropy <= 1) {
+	validLength := whole && d.Length >= 1 && d.Length <= TextBytesMax
+	validEntropy := finite && d.Entropy >= 0 && d.Entropy <= 1
+	if !validLength || !validEntropy {
 		return Digest{}, false
 	}
 	return d, true
@@ -160,21 +162,25 @@ func Check(data pci.Value, texts []Text) error {
 			len(texts), TextsMax)
 	}
 
-	open := In(data)
+	unmatched := In(data)
 	for i := range texts {
 		got, err := texts[i].Digest()
 		if err != nil {
 			return err
 		}
 
-		at := slices.IndexFunc(open, func(d Digest) bool { return d.SHA256 == got.SHA256 })
+		at := slices.IndexFunc(unmatched, func(d Digest) bool { return d.SHA256 == got.SHA256 })
 		if at < 0 {
-			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has the digest %x, which payload.data does not name: digest the salt and the text as they are sent, each text once", i, got.SHA256)
+			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has the digest %x, "+
+				"which payload.data does not name: digest the salt and the text as they are sent, each text once",
+				i, got.SHA256)
 		}
-		if said := open[at]; said.Length != got.Length || math.Abs(said.Entropy-got.Entropy) > entropyTolerance {
-			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has length %d and entropy %.2f, and payload.data says %d and %.2f", i, got.Length, got.Entropy, said.Length, said.Entropy)
+		if said := unmatched[at]; said.Length != got.Length || math.Abs(said.Entropy-got.Entropy) > entropyTolerance {
+			return pci.Rejectf(pci.RejectSchema,
+				"text %d beside the envelope has length %d and entropy %.2f, and payload.data says %d and %.2f",
+				i, got.Length, got.Entropy, said.Length, said.Entropy)
 		}
-		open = slices.Delete(open, at, at+1)
+		unmatched = slices.Delete(unmatched, at, at+1)
 	}
 
 	return nil

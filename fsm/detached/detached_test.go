@@ -139,7 +139,7 @@ func TestSubmission(t *testing.T) {
 		`{"proof":{},"texts":["` + strings.Repeat("x", detached.SubmissionBytesMax) + `"]}`,
 	} {
 		if _, _, err := detached.Split([]byte(text)); pci.CodeOf(err) != pci.RejectSchema {
-			t.Errorf("%.80s: %v", text, err)
+			t.Errorf("Split(%.80s) returned %v, want REJECT_SCHEMA", text, err)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func TestDocument(t *testing.T) {
 
 	envelope, texts, err := detached.Split([]byte(block("submission")))
 	if err != nil || len(texts) != 1 || string(envelope) != "{}" {
-		t.Fatalf("%s, %v, %v", envelope, texts, err)
+		t.Fatalf("Split of the documented submission = %s, %v, %v; want {} and one text", envelope, texts, err)
 	}
 	if got := digest(t, texts[0]); got != block("digest") {
 		t.Errorf("the digest is %s", got)

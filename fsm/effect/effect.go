@@ -86,6 +86,7 @@ func (e Effect) phrase() string {
 		key = append(key, "whole")
 	}
 
+	// Try the most specific key first, down to verb and thing.
 	for ; len(key) > 1; key = key[:len(key)-1] {
 		if p, ok := phrases[strings.Join(key, " ")]; ok {
 			return p
@@ -177,6 +178,7 @@ func Compare(a, b Effect) int {
 // can be undone move down.
 func BySeverity(a, b Effect) int { return cmp.Or(severity(b)-severity(a), Compare(a, b)) }
 
+// severity returns the rank of an effect for [BySeverity]. A higher number is more severe.
 func severity(e Effect) int {
 	n := 2 * map[Verb]int{Delete: 5, Send: 4, Write: 3, Run: 2, Read: 1}[e.Does]
 	if e.What == Secret || e.What == Guard || e.What == Personal || e.What == Money {
@@ -185,6 +187,7 @@ func severity(e Effect) int {
 	if e.Whole {
 		n += 6
 	}
+
 	canBeUndone := e.Does == Delete && !e.Lost
 	if e.Where == InCache || e.Where == InTemp || canBeUndone {
 		n -= 9

@@ -114,17 +114,17 @@ func Decide(rules []Rule, effects []Effect) Decision {
 		labels = append(labels, effects[i].Labels.Names())
 	}
 
-	v := Decision{Verdict: Allow, Rule: -1, Effect: -1}
+	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
-		if !rules[i].Decision.Stricter(v.Verdict) {
+		if !rules[i].Decision.Stricter(decision.Verdict) {
 			continue
 		}
 		for at := range effects {
 			if rules[i].Match.matches(&effects[at], labels[at]) {
-				v = Decision{Verdict: rules[i].Decision, Rule: i, Effect: at}
+				decision = Decision{Verdict: rules[i].Decision, Rule: i, Effect: at}
 				break
 			}
 		}
 	}
-	return v
+	return decision
 }

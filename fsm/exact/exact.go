@@ -32,15 +32,16 @@ func Clamp01(x float64) float64 {
 	}
 }
 
+// Constants of Exp.
+const (
+	log2e     = 1.44269504088896338700e+00
+	overflow  = 7.09782712893383973096e+02
+	underflow = -7.45133219101941108420e+02
+	nearZero  = 1.0 / (1 << 28)
+)
+
 // Exp returns e to the power x. It is 0 below −745.13…, +Inf above 709.78…, and NaN for NaN.
 func Exp(x float64) float64 {
-	const (
-		log2e     = 1.44269504088896338700e+00
-		overflow  = 7.09782712893383973096e+02
-		underflow = -7.45133219101941108420e+02
-		nearZero  = 1.0 / (1 << 28)
-	)
-
 	switch {
 	case math.IsNaN(x):
 		return x

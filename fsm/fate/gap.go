@@ -132,12 +132,13 @@ func (o *Operation) gaps() []Gap {
 
 // gaps returns the gaps of a refused operation. The first one raises the composite most, the next one most after that,
 // and so on.
-func (p *Policy) gaps(o *Operation) []Gap {
-	now := *o
+func (p *Policy) gaps(op *Operation) []Gap {
+	now := *op
 	open := now.gaps()
 	list := make([]Gap, 0, len(open))
 	passed := false
 	for len(open) > 0 {
+		// Find the gap whose closing gives the highest composite.
 		best := 0
 		bestComposite := -1.0
 		for i, g := range open {
@@ -163,10 +164,11 @@ func (p *Policy) gaps(o *Operation) []Gap {
 		}
 	}
 
-	return p.withLeast(o, list)
+	return p.withLeast(op, list)
 }
 
-// withLeast sets Gap.Least.
+// withLeast sets Gap.Least in the gap for the SNR score, assuming that the other required gaps are closed. It removes
+// that gap if the score is high enough already.
 func (p *Policy) withLeast(o *Operation, list []Gap) []Gap {
 	at := slices.IndexFunc(list, func(g Gap) bool { return g.Part == PartSNR })
 	if at < 0 {

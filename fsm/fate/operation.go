@@ -84,7 +84,8 @@ func (o *Operation) accountability() float64 {
 }
 
 func (o *Operation) hasMetadata() bool {
-	return o.HasMetadata || o.HasDescription || o.HasRationale || o.PIIDetected || o.ToxicityDetected || o.EthicsViolation
+	hasFinding := o.PIIDetected || o.ToxicityDetected || o.EthicsViolation
+	return o.HasMetadata || o.HasDescription || o.HasRationale || hasFinding
 }
 
 func (o *Operation) transparency() float64 {

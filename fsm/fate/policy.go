@@ -196,12 +196,16 @@ type ScoreDecision struct {
 }
 
 // Judge scores an operation and decides whether it may happen. It allocates only to explain a refusal.
-func (p *Policy) Judge(o *Operation) (v ScoreDecision) {
+func (p *Policy) Judge(o *Operation) (decision ScoreDecision) {
 	s := o.Scores()
 	composite := p.Composite(s)
-	v.Scores, v.Composite, v.Threshold, v.Weakest, v.Passed = s, composite, p.threshold, s.Weakest(), p.Passes(composite)
-	if !v.Passed {
-		v.Gaps = p.gaps(o)
+	decision.Scores = s
+	decision.Composite = composite
+	decision.Threshold = p.threshold
+	decision.Weakest = s.Weakest()
+	decision.Passed = p.Passes(composite)
+	if !decision.Passed {
+		decision.Gaps = p.gaps(o)
 	}
-	return v
+	return decision
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-const addressForm = "it is not a multiaddr such as /ip4/192.0.2.1/tcp/4420 or /dns4/eu1.example.org/udp/4420/quic-v1: " +
+const addressForm = "it is not a multiaddr such as " +
+	"/ip4/192.0.2.1/tcp/4420 or /dns4/eu1.example.org/udp/4420/quic-v1: " +
 	"it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
 
 // CheckAddresses checks the addresses of a voter. There must be at most [AddressesMax], and each must be a multiaddr
@@ -38,7 +39,8 @@ func checkAddress(a string) error {
 	parts := strings.Split(a, "/")
 	tcp := len(parts) == 5 && parts[3] == "tcp"
 	quic := len(parts) == 6 && parts[3] == "udp" && parts[5] == "quic-v1"
-	if parts[0] != "" || !tcp && !quic || !isHost(parts[1], parts[2]) || !isPort(parts[4]) {
+	hasTransport := tcp || quic
+	if parts[0] != "" || !hasTransport || !isHost(parts[1], parts[2]) || !isPort(parts[4]) {
 		return errors.New(addressForm)
 	}
 	return nil
@@ -48,7 +50,11 @@ func isHost(kind, host string) bool {
 	switch kind {
 	case "ip4", "ip6":
 		ip, err := netip.ParseAddr(host)
-		return err == nil && ip.Is4() == (kind == "ip4") && !ip.Is4In6() && ip.Zone() == "" && ip.String() == host
+		if err != nil {
+			return false
+		}
+		isOfKind := ip.Is4() == (kind == "ip4") && !ip.Is4In6()
+		return isOfKind && ip.Zone() == "" && ip.String() == host
 	case "dns", "dns4", "dns6":
 		const domainBytesMax = 253
 		return isWord(host, domainBytesMax, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_"+lowerDigits)

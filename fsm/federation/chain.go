@@ -2,7 +2,6 @@ package federation
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -28,7 +27,9 @@ func (d *Document) Next() *Document {
 
 	for i := range next.Regions {
 		r := &next.Regions[i]
-		r.Operators, r.Voters, r.FormerLogKeys = slices.Clone(r.Operators), slices.Clone(r.Voters), slices.Clone(r.FormerLogKeys)
+		r.Operators = slices.Clone(r.Operators)
+		r.Voters = slices.Clone(r.Voters)
+		r.FormerLogKeys = slices.Clone(r.FormerLogKeys)
 		r.Retired = slices.Clone(r.Retired)
 		if r.Market != nil {
 			rules := *r.Market
@@ -62,37 +63,26 @@ func (d *Document) CheckSuccessor(next *Document) error {
 			next.Previous, d.Digest())
 	}
 
+	// begins has the regions that get a new ledger or new keys, and ends those that are removed.
 	var begins, ends []string
 	for i := range next.Regions {
 		region := &next.Regions[i]
 		was, ok := d.Region(region.Name)
 		if !ok || region.Generation == next.Version {
 			begins = append(begins, region.Name)
-			if region.Generation != next.Version {
-				return fmt.Errorf("region %q is new: its generation must be %d, the version of the document",
-					region.Name, next.Version)
+			if err := region.checkNewGeneration(was, next.Version); err != nil {
+				return err
 			}
-			if ok && (region.LogKey == was.LogKey || region.CosignKey == was.CosignKey) {
-				return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys",
-					region.Name)
-			}
-			if region.Keeps == (Kept{}) {
-				continue
-			}
-			if !ok {
-				return fmt.Errorf("region %q is new, so it cannot keep entries of an earlier ledger", region.Name)
-			}
-			if err := was.checkMarket(region, true); err != nil {
-				return fmt.Errorf("region %q: %w", region.Name, err)
-			}
-
 			continue
 		}
 
 		if region.LogKey != was.LogKey || region.CosignKey != was.CosignKey {
 			begins = append(begins, region.Name)
 		}
-		if err := cmp.Or(was.checkSuccessor(region, d.Version), was.checkMarket(region, len(d.Regions) > 1)); err != nil {
+		if err := was.checkSuccessor(region, d.Version); err != nil {
+			return fmt.Errorf("region %q: %w", was.Name, err)
+		}
+		if err := was.checkMarket(region, len(d.Regions) > 1); err != nil {
 			return fmt.Errorf("region %q: %w", was.Name, err)
 		}
 	}
@@ -104,11 +94,37 @@ func (d *Document) CheckSuccessor(next *Document) error {
 	}
 
 	if len(begins)+len(ends) > 1 {
-		return fmt.Errorf("it adds, replaces or gives new keys to the regions %q and removes %q: each version can do that with one region", begins, ends)
+		return fmt.Errorf("it adds, replaces or gives new keys to the regions %q and removes %q: "+
+			"each version can do that with one region", begins, ends)
 	}
 	return nil
 }
 
+// checkNewGeneration checks a region that begins a ledger with this version of the document. was is its previous
+// generation, or nil if the region is new.
+func (r *Region) checkNewGeneration(was *Region, version int64) error {
+	if r.Generation != version {
+		return fmt.Errorf("region %q is new: its generation must be %d, the version of the document", r.Name, version)
+	}
+	if was != nil && (r.LogKey == was.LogKey || r.CosignKey == was.CosignKey) {
+		return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys", r.Name)
+	}
+	if r.Keeps == (Kept{}) {
+		return nil
+	}
+
+	if was == nil {
+		return fmt.Errorf("region %q is new, so it cannot keep entries of an earlier ledger", r.Name)
+	}
+	if err := was.checkMarket(r, true); err != nil {
+		return fmt.Errorf("region %q: %w", r.Name, err)
+	}
+	return nil
+}
+
+func sameVoter(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }
+
+// checkSuccessor checks the changes of a region that continues its ledger. version is that of the document with r.
 func (r *Region) checkSuccessor(next *Region, version int64) error {
 	former := r.FormerLogKeys
 	if next.LogKey != r.LogKey || next.CosignKey != r.CosignKey {
@@ -121,11 +137,13 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 	case (next.LogKey != r.LogKey) != (next.CosignKey != r.CosignKey):
 		return fmt.Errorf("log_key and cosign_key can only be changed together")
 	case !slices.Equal(next.FormerLogKeys, former):
-		return fmt.Errorf("former_log_keys must have the log keys that the region had before; `bizra federation amend --new-keys` adds them")
-	case !slices.EqualFunc(next.Voters, r.Voters, func(a, b Voter) bool { return a.Name == b.Name && a.NodeKey == b.NodeKey }):
+		return fmt.Errorf("former_log_keys must have the log keys that the region had before; " +
+			"`bizra federation amend --new-keys` adds them")
+	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
 		return fmt.Errorf("the founding voters cannot be changed: `bizra voter` changes who votes, in the ledger")
 	case len(next.Retired) < len(r.Retired) || !slices.Equal(next.Retired[:len(r.Retired)], r.Retired):
-		return fmt.Errorf("retired must begin with the keys that it had: a retired key never returns, so give that node a new home")
+		return fmt.Errorf(
+			"retired must begin with the keys that it had: a retired key never returns, so give that node a new home")
 	case next.Keeps != r.Keeps:
 		return fmt.Errorf("keeps cannot be changed, except for a region that begins a generation")
 	}
@@ -141,7 +159,8 @@ func (r *Region) checkMarket(next *Region, federated bool) error {
 	case next.Market == nil:
 		return fmt.Errorf("its market cannot be removed, because owners hold credits and licenses in it")
 	case federated && next.Market.Supply < r.Market.Supply:
-		return fmt.Errorf("market: supply_micro cannot be lowered in a federation of several regions, because owners may hold the credits when the document comes in force")
+		return fmt.Errorf("market: supply_micro cannot be lowered in a federation of several regions, " +
+			"because owners may hold the credits when the document comes in force")
 	}
 	return nil
 }
@@ -151,7 +170,11 @@ func (d *Document) ChangedRegions(next *Document) []string {
 	var names []string
 	for i := range d.Regions {
 		was := &d.Regions[i]
-		if r, ok := next.Region(was.Name); ok && r.Generation == was.Generation && !bytes.Equal(pci.AppendObject(nil, was.members), pci.AppendObject(nil, r.members)) {
+		now, ok := next.Region(was.Name)
+		if !ok || now.Generation != was.Generation {
+			continue
+		}
+		if !bytes.Equal(pci.AppendObject(nil, was.members), pci.AppendObject(nil, now.members)) {
 			names = append(names, was.Name)
 		}
 	}
@@ -162,7 +185,8 @@ func (d *Document) ChangedRegions(next *Document) []string {
 // surviving voter. In next, the region must have new keys, and the document's version as its generation.
 func (d *Document) CheckRecovery(next *Document) error {
 	if len(d.Regions) != 1 || len(next.Regions) != 1 {
-		return fmt.Errorf("a region can be recovered like this only if the federation has no other region, because others would have signed its earlier ledger")
+		return fmt.Errorf("a region can be recovered like this only if the federation has no other region, " +
+			"because others would have signed its earlier ledger")
 	}
 
 	was := &d.Regions[0]
@@ -181,6 +205,7 @@ func (d *Document) CheckRecovery(next *Document) error {
 		return fmt.Errorf("region %q begins a generation: it has no former_log_keys yet", was.Name)
 	}
 
+	// Undo the recovery in a copy of the region. What remains must be an ordinary amendment.
 	region.Generation = was.Generation
 	region.Keeps = was.Keeps
 	region.LogKey = was.LogKey
@@ -198,14 +223,14 @@ func (d *Document) CheckRecovery(next *Document) error {
 // CheckRelated refuses a document that cannot be an earlier or later version of this one: one of another federation,
 // one with contradicting keys of the region, or a different one of the same version.
 func (d *Document) CheckRelated(other *Document, region string) error {
-	r, ok1 := d.Region(region)
-	o, ok2 := other.Region(region)
-	earlier := r
-	later := o
+	ours, ok1 := d.Region(region)
+	theirs, ok2 := other.Region(region)
+	earlier := ours
+	later := theirs
 	version := d.Version
 	if other.Version < d.Version {
-		earlier = o
-		later = r
+		earlier = theirs
+		later = ours
 		version = other.Version
 	}
 
@@ -214,7 +239,7 @@ func (d *Document) CheckRelated(other *Document, region string) error {
 		return fmt.Errorf("it belongs to federation %q, but this node's own document belongs to %q", other.Name, d.Name)
 	case !ok1 || !ok2:
 		return fmt.Errorf("one of the two documents has no region %q", region)
-	case o.Generation == r.Generation && !later.hadKeysOf(earlier, version):
+	case theirs.Generation == ours.Generation && !later.hadKeysOf(earlier, version):
 		return fmt.Errorf("it has other keys for region %q than this node's own document", region)
 	case other.Version == d.Version && other.Digest() != d.Digest():
 		return fmt.Errorf("version %d has digest %x there, but this node's own document of that version has digest %x",

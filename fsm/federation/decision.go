@@ -55,7 +55,10 @@ func (d *Document) ReportText(digest [32]byte) []byte {
 // SignedReport reports whether the list has exactly one signature, that of the region under its report of locks.
 func (d *Document) SignedReport(region string, digest [32]byte, list []Endorsement) bool {
 	r, ok := d.Region(region)
-	return ok && len(list) == 1 && list[0].Region == region && ed25519.Verify(r.CosignKey[:], d.ReportText(digest), list[0].Signature[:])
+	if !ok || len(list) != 1 || list[0].Region != region {
+		return false
+	}
+	return ed25519.Verify(r.CosignKey[:], d.ReportText(digest), list[0].Signature[:])
 }
 
 // CheckEndorsement verifies a region's signature under a vote.
@@ -96,7 +99,8 @@ func (d *Document) CheckDecision(c *Decision) error {
 		return fmt.Errorf("the decision is about version %d, but after version %d comes version %d",
 			c.Version, d.Version, d.Version+1)
 	}
-	return d.CheckQuorum(Vote{c.Version, c.Round, true, c.Digest}, c.Endorsements)
+	vote := Vote{Version: c.Version, Round: c.Round, Commit: true, Digest: c.Digest}
+	return d.CheckQuorum(vote, c.Endorsements)
 }
 
 // Members reads or writes the canonical form.

@@ -7,7 +7,6 @@ package federation
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -34,7 +33,8 @@ const (
 	keyHexBytes      = 64
 )
 
-const generationForm = "it is the version of the document with which the region's ledger began, and is left out if that is the first"
+const generationForm = "it is the version of the document with which the region's ledger began, " +
+	"and is left out if that is the first"
 
 const (
 	nameBytesMax      = 63
@@ -151,7 +151,8 @@ func (d *Document) SameLedger(other *Document, region string) bool {
 
 // SameLedgers reports whether both documents list the same regions with the same ledgers.
 func (d *Document) SameLedgers(other *Document) bool {
-	return len(d.Regions) == len(other.Regions) && !slices.ContainsFunc(d.Regions, func(r Region) bool { return !d.SameLedger(other, r.Name) })
+	differs := func(r Region) bool { return !d.SameLedger(other, r.Name) }
+	return len(d.Regions) == len(other.Regions) && !slices.ContainsFunc(d.Regions, differs)
 }
 
 // RegionNames returns the names of the regions.
@@ -223,17 +224,18 @@ func (d *Document) Canonical() []byte {
 	if d.form != nil && d.form.of == d {
 		return d.form.canonical
 	}
-	law := d.Constitution.Canonical()
-	return pci.AppendObject(nil, func(m *pci.Members) { d.members(m, &law) })
+	constitutionJSON := d.Constitution.Canonical()
+	return pci.AppendObject(nil, func(m *pci.Members) { d.members(m, &constitutionJSON) })
 }
 
-// members lists the document's members. law is its constitution in canonical form.
-func (d *Document) members(m *pci.Members, law *[]byte) {
-	m.Raw("constitution", law)
+// members reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
+func (d *Document) members(m *pci.Members, constitutionJSON *[]byte) {
+	m.Raw("constitution", constitutionJSON)
 	format := d.format()
 	m.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
-		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; a newer bizra may read it", format, documentFormat, marketFormat)
+		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
+			"a newer bizra may read it", format, documentFormat, marketFormat)
 	}
 
 	m.Text("name", &d.Name, nameBytesMax)
@@ -244,7 +246,8 @@ func (d *Document) members(m *pci.Members, law *[]byte) {
 	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).members)
 	m.Int("version", &d.Version)
 	if d.format() != format { // the canonical form has the lowest format for its content
-		m.Fault("the document has format %d, not %d: format %d is for documents in which a region has a market", d.format(), format, marketFormat)
+		m.Fault("the document has format %d, not %d: format %d is for documents in which a region has a market",
+			d.format(), format, marketFormat)
 	}
 }
 
@@ -253,8 +256,8 @@ func (d *Document) Is(canonical []byte) bool {
 	return d.form != nil && d.form.of == d && bytes.Equal(d.form.canonical, canonical)
 }
 
-func (r *Region) members(m *pci.Members) {
-	m.Hex("cosign_key", r.CosignKey[:])
+// historyMembers reads or writes the fields about a region's earlier keys and ledgers.
+func (r *Region) historyMembers(m *pci.Members) {
 	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
 		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).members)
 	}
@@ -274,29 +277,34 @@ func (r *Region) members(m *pci.Members) {
 			m.Fault("keeps must name at least one entry of a former generation")
 		}
 	}
+}
 
-	m.Hex("log_key", r.LogKey[:])
-	pci.Optional(m, "market", &r.Market, marketMembers)
-	m.Text("name", &r.Name, nameBytesMax)
-	keyMembers(m, "operators", &r.Operators, OperatorsMax)
-	if r.OperatorsNeeded > 1 || m.Has("operators_needed") {
-		m.Int("operators_needed", &r.OperatorsNeeded)
+// members reads or writes a region. An optional field is written if it is set, and read if it is present.
+func (r *Region) members(fields *pci.Members) {
+	fields.Hex("cosign_key", r.CosignKey[:])
+	r.historyMembers(fields)
+	fields.Hex("log_key", r.LogKey[:])
+	pci.Optional(fields, "market", &r.Market, marketMembers)
+	fields.Text("name", &r.Name, nameBytesMax)
+	keyMembers(fields, "operators", &r.Operators, OperatorsMax)
+	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
+		fields.Int("operators_needed", &r.OperatorsNeeded)
 		if r.OperatorsNeeded < 2 {
-			m.Fault("operators_needed must be at least 2, and is left out if one operator is enough")
+			fields.Fault("operators_needed must be at least 2, and is left out if one operator is enough")
 		}
 	}
 
-	if r.RecoveryKey != (Key{}) || m.Has("recovery_key") {
-		m.Hex("recovery_key", r.RecoveryKey[:])
+	if r.RecoveryKey != (Key{}) || fields.Has("recovery_key") {
+		fields.Hex("recovery_key", r.RecoveryKey[:])
 	}
-	if len(r.Retired) > 0 || m.Has("retired") {
-		keyMembers(m, "retired", &r.Retired, RetiredMax)
+	if len(r.Retired) > 0 || fields.Has("retired") {
+		keyMembers(fields, "retired", &r.Retired, RetiredMax)
 		if len(r.Retired) == 0 {
-			m.Fault("retired is left out if it is empty")
+			fields.Fault("retired is left out if it is empty")
 		}
 	}
 
-	pci.List(m, "voters", &r.Voters, VotersMax, (*Voter).members)
+	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).members)
 }
 
 // keyMembers reads or writes an array of at most countMax keys.
@@ -343,14 +351,14 @@ func Parse(text []byte) (*Document, error) {
 	}
 
 	d := &Document{}
-	law := []byte(nil)
+	var constitutionJSON []byte
 	o := pci.ReadObject(v)
-	o.Read(func(m *pci.Members) { d.members(m, &law) })
+	o.Read(func(m *pci.Members) { d.members(m, &constitutionJSON) })
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
 
-	c, err := constitution.ParseCanonical(law)
+	c, err := constitution.ParseCanonical(constitutionJSON)
 	if err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
@@ -384,8 +392,11 @@ func (d *Document) checkRegions() error {
 	if d.Version < 1 || d.Version > exactMax {
 		return fmt.Errorf("federation document: version %d: it must be from 1 to %d", d.Version, int64(exactMax))
 	}
-	if first := d.Previous == [32]byte{}; first != (d.Version == 1) {
-		return fmt.Errorf("federation document: version %d: every version but the first names the digest of the one before in previous; `bizra federation amend` makes it", d.Version)
+	hasPrevious := d.Previous != [32]byte{}
+	if hasPrevious != (d.Version > 1) {
+		return fmt.Errorf("federation document: version %d: "+
+			"every version but the first names the digest of the one before in previous; `bizra federation amend` makes it",
+			d.Version)
 	}
 	if !IsName(d.Name) {
 		return fmt.Errorf("federation document: name %q: "+nameForm, d.Name, nameBytesMax)
@@ -410,6 +421,8 @@ func (d *Document) checkRegions() error {
 	return nil
 }
 
+// check checks a region of a document with this version. keys has the role of each key that the document has used so
+// far, and names has the voters' names. check adds the region's own to both.
 func (r *Region) check(version int64, keys map[Key]string, names map[string]bool) error {
 	if !IsName(r.Name) {
 		return fmt.Errorf(nameForm, nameBytesMax)
@@ -429,6 +442,27 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if r.Generation < 0 || r.Generation == 1 || r.Generation > version {
 		return fmt.Errorf("generation %d: "+generationForm, r.Generation)
 	}
+
+	if err := r.checkSigningKeys(version, claim); err != nil {
+		return err
+	}
+	if err := r.checkOperatorKeys(claim); err != nil {
+		return err
+	}
+	if err := r.checkVoters(names, claim); err != nil {
+		return err
+	}
+	if err := r.checkRetired(); err != nil {
+		return err
+	}
+	return checkMarket(r.Market)
+}
+
+// claimFunc gives a key its role. It fails if the key is empty or has a role already.
+type claimFunc func(key Key, role string) error
+
+// checkSigningKeys checks the region's present keys, and that its former log keys were in force one after another.
+func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
 	if err := claim(r.LogKey, "log_key"); err != nil {
 		return err
 	}
@@ -451,6 +485,10 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if len(r.FormerLogKeys) > FormerKeysMax {
 		return fmt.Errorf("it has had %d log keys: at most %d", len(r.FormerLogKeys), FormerKeysMax)
 	}
+	return nil
+}
+
+func (r *Region) checkOperatorKeys(claim claimFunc) error {
 	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
 		return fmt.Errorf("%d operators: there must be 1 to %d", len(r.Operators), OperatorsMax)
 	}
@@ -474,6 +512,10 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 		}
 	}
 
+	return nil
+}
+
+func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
 	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
 		return fmt.Errorf("%d voters: a region is founded with 1, 3 or 5", n)
 	}
@@ -487,12 +529,14 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 		}
 	}
 
-	return cmp.Or(r.checkRetired(), checkMarket(r.Market))
+	return nil
 }
 
 func (r *Region) checkRetired() error {
 	if len(r.Retired) > RetiredMax {
-		return fmt.Errorf("%d retired keys: at most %d; to end many memberships at once, replace the operator who invited them", len(r.Retired), RetiredMax)
+		return fmt.Errorf(
+			"%d retired keys: at most %d; to end many memberships at once, replace the operator who invited them",
+			len(r.Retired), RetiredMax)
 	}
 
 	for i, k := range r.Retired {

@@ -52,7 +52,9 @@ func (d *Document) CosignText(region, action string, data pci.Value, atMillis in
 		if len(plain) > 1 {
 			plain = append(plain, ',')
 		}
-		plain = m.Value.AppendCanonical(append(pci.AppendString(plain, m.Name), ':'))
+		plain = pci.AppendString(plain, m.Name)
+		plain = append(plain, ':')
+		plain = m.Value.AppendCanonical(plain)
 	}
 
 	return fmt.Appendf(nil, "bizra-operators/v1\n%s\nat %d\n%s %x\n",
@@ -109,7 +111,8 @@ func (d *Document) Cosigned(region, action string, data pci.Value, c *Cosigners)
 
 	text := d.CosignText(region, action, data, c.AtMillis)
 	for _, s := range c.Signatures {
-		if r.IsOperator(s.Operator) && !slices.Contains(operators, s.Operator) && ed25519.Verify(s.Operator[:], text, s.Signature[:]) {
+		isNewOperator := r.IsOperator(s.Operator) && !slices.Contains(operators, s.Operator)
+		if isNewOperator && ed25519.Verify(s.Operator[:], text, s.Signature[:]) {
 			operators = append(operators, s.Operator)
 		}
 	}
@@ -124,34 +127,35 @@ var ErrTooFewOperators = errors.New("too few operators of the region have signed
 // region's recovery key have signed it. next is the document that the proof names, or nil. Only the holder of the
 // recovery key can change that key. Call [Cosigners.Expired] to check the time of the signatures.
 func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Document) error {
-	r, ok := d.Region(region)
+	current, ok := d.Region(region)
 	if !ok {
 		return fmt.Errorf("version %d of the document has no region %.63q", d.Version, region)
 	}
 
 	sender := Key(proof.Sender.PublicKey)
-	if r.IsRecoveryKey(sender) {
+	if current.IsRecoveryKey(sender) {
 		return nil
 	}
-	if next != nil && r.RecoveryKey != (Key{}) {
-		if after, ok := next.Region(region); ok && after.RecoveryKey != r.RecoveryKey {
+	if next != nil && current.RecoveryKey != (Key{}) {
+		if after, ok := next.Region(region); ok && after.RecoveryKey != current.RecoveryKey {
 			return fmt.Errorf("%w: the document changes recovery_key, which only its holder can do", ErrTooFewOperators)
 		}
 	}
 
-	if !r.IsOperator(sender) {
+	if !current.IsOperator(sender) {
 		return fmt.Errorf("%w: its sender is not an operator", ErrTooFewOperators)
 	}
-	if r.OperatorsNeeded < 2 {
+	if current.OperatorsNeeded < 2 {
 		return nil
 	}
 
-	p := &proof.Payload
-	others := slices.DeleteFunc(d.Cosigned(region, p.Action, p.Data, ReadCosigners(pci.ReadObject(p.Data))), func(k Key) bool {
-		return k == sender
-	})
-	if n := int64(len(others)) + 1; n < r.OperatorsNeeded {
-		return fmt.Errorf("%w: %d of %d", ErrTooFewOperators, n, r.OperatorsNeeded)
+	cosigners := ReadCosigners(pci.ReadObject(proof.Payload.Data))
+	signers := d.Cosigned(region, proof.Payload.Action, proof.Payload.Data, cosigners)
+
+	// The sender counts once, even if it has also cosigned.
+	others := slices.DeleteFunc(signers, func(k Key) bool { return k == sender })
+	if n := int64(len(others)) + 1; n < current.OperatorsNeeded {
+		return fmt.Errorf("%w: %d of %d", ErrTooFewOperators, n, current.OperatorsNeeded)
 	}
 	return nil
 }
@@ -160,8 +164,8 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 // version. That key may remove the other region if this version added it, until it has voted.
 func (d *Document) MayRemoveNewcomer(region string, key Key) bool {
 	r, ok := d.Region(region)
-	return ok && len(d.Regions) == 2 && r.IsRecoveryKey(key) &&
-		slices.ContainsFunc(d.Regions, func(other Region) bool { return other.Name != region && other.Generation == d.Version })
+	isNewcomer := func(other Region) bool { return other.Name != region && other.Generation == d.Version }
+	return ok && len(d.Regions) == 2 && r.IsRecoveryKey(key) && slices.ContainsFunc(d.Regions, isNewcomer)
 }
 
 // String encodes the signatures for a command line. See [ParseCosigners].
@@ -175,13 +179,18 @@ func (c *Cosigners) String() string {
 
 // ParseCosigners decodes the result of [Cosigners.String].
 func ParseCosigners(text string) (*Cosigners, error) {
-	const each = 32 + 64
+	const (
+		timeBytes = 8
+		each      = ed25519.PublicKeySize + ed25519.SignatureSize
+	)
 	b, ok := pci.DecodeBase64(text)
-	if !ok || len(b) < 8+each || (len(b)-8)%each != 0 || len(b) > 8+each*OperatorsMax {
-		return nil, errors.New("the text after --cosigner is incomplete: copy the whole command that the other operator sent you")
+	listBytes := len(b) - timeBytes
+	if !ok || listBytes < each || listBytes%each != 0 || listBytes > each*OperatorsMax {
+		return nil, errors.New(
+			"the text after --cosigner is incomplete: copy the whole command that the other operator sent you")
 	}
 	c := &Cosigners{AtMillis: int64(binary.BigEndian.Uint64(b))} //nolint:gosec // written from an int64
-	for b = b[8:]; len(b) > 0; b = b[each:] {
+	for b = b[timeBytes:]; len(b) > 0; b = b[each:] {
 		c.Signatures = append(c.Signatures, OperatorSignature{Operator: Key(b[:32]), Signature: [64]byte(b[32:each])})
 	}
 	return c, nil

@@ -3,6 +3,7 @@ package fsmtest
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -57,7 +58,10 @@ func (c *Child) Sender(region string, parent *federation.Document, nowMillis int
 		s.Follow(parent)
 		c.senders[region] = s
 	}
-	s.Key, s.AgentID, s.NowMillis = c.Cosign[region], fsm.ChildAgent(c.Name, region), nowMillis
+
+	s.Key = c.Cosign[region]
+	s.AgentID = fsm.ChildAgent(c.Name, region)
+	s.NowMillis = nowMillis
 	return s
 }
 
@@ -67,7 +71,9 @@ func (c *Child) Anchor(region string, parent *federation.Document, parentRegion 
 	last := c.Anchored[region]
 	size := max(last, 1_000_000) + 1657
 	c.Anchored[region] = size
-	data := fsm.AnchorData(parentRegion, c.Name, c.Certificate(region, size, c.Ledger.Root(size), nowMillis), c.Ledger.Consistency(last, size))
+
+	cert := c.Certificate(region, size, c.Ledger.Root(size), nowMillis)
+	data := fsm.AnchorData(parentRegion, c.Name, cert, c.Ledger.Consistency(last, size))
 	return c.Sender(region, parent, nowMillis).Sign(action.ChildAnchor, data, "")
 }
 
@@ -87,7 +93,8 @@ func (f *Federation) Certificate(region string, size int64, root ledger.Hash, no
 	must(err)
 	others := slices.DeleteFunc(d.RegionNames(), func(name string) bool { return name == region })
 	for _, name := range others[:federation.Quorum(len(d.Regions))-1] {
-		line, err := certificate.Cosign(c.Body(), d.Origin(name)[len(d.Name)+1:], f.Cosign[name], max(nowMillis/1000, 1))
+		withGeneration := strings.TrimPrefix(d.Origin(name), d.Name+"/")
+		line, err := certificate.Cosign(c.Body(), withGeneration, f.Cosign[name], max(nowMillis/1000, 1))
 		must(err)
 		note = append(note, line...)
 	}
@@ -105,7 +112,10 @@ func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
 	empty := []ledger.Hash{ledger.LeafHash(nil)}
 	var hash func(level int, n int64) ledger.Hash
 	hash = func(level int, n int64) ledger.Hash {
-		if i, _ := slices.BinarySearch(set, n<<level); i == len(set) || set[i]>>level != n {
+		// Subtree n of a level covers the entries whose index>>level is n.
+		first, _ := slices.BinarySearch(set, n<<level)
+		isEmpty := first == len(set) || set[first]>>level != n
+		if isEmpty {
 			for top := len(empty) - 1; top < level; top++ {
 				empty = append(empty, tlog.NodeHash(empty[top], empty[top]))
 			}

@@ -65,7 +65,7 @@ func New(regions, voters int, change ...func(*federation.Document)) *Federation 
 
 // NewDrawn is like [New], but also derives the keys from a label.
 func NewDrawn(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
-	f := &Federation{
+	fed := &Federation{
 		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 3")},
 		LogKeys:   map[string]*pci.PrivateKey{},
 		Cosign:    map[string]*pci.PrivateKey{},
@@ -74,27 +74,30 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 	}
 
 	for _, name := range RegionNames(regions) {
-		f.LogKeys[name], f.Cosign[name], f.Operators[name] = Key(label+name+"-log"), Key(label+name+"-cosign"), Key(label+name+"-operator")
+		fed.LogKeys[name] = Key(label + name + "-log")
+		fed.Cosign[name] = Key(label + name + "-cosign")
+		fed.Operators[name] = Key(label + name + "-operator")
+
 		r := federation.Region{
-			Name: name, LogKey: f.LogKeys[name].Public(), CosignKey: f.Cosign[name].Public(),
-			Operators: []federation.Key{f.Operators[name].Public()},
+			Name: name, LogKey: fed.LogKeys[name].Public(), CosignKey: fed.Cosign[name].Public(),
+			Operators: []federation.Key{fed.Operators[name].Public()},
 		}
 		for v := range voters {
 			k := Key(fmt.Sprintf("%s%s-%d", label, name, v+1))
-			f.Nodes[name] = append(f.Nodes[name], k)
+			fed.Nodes[name] = append(fed.Nodes[name], k)
 			r.Voters = append(r.Voters, federation.Voter{Name: fmt.Sprintf("%s-%d", name, v+1), NodeKey: k.Public()})
 		}
 
 		slices.SortFunc(r.Operators, federation.Key.Compare)
-		f.Document.Regions = append(f.Document.Regions, r)
+		fed.Document.Regions = append(fed.Document.Regions, r)
 	}
 
 	for _, c := range change {
-		c(f.Document)
+		c(fed.Document)
 	}
 
-	must(f.Document.Check()) // fails if the test asked for an invalid document
-	return f
+	must(fed.Document.Check()) // fails if the test asked for an invalid document
+	return fed
 }
 
 // Open lets unknown agents register with their first proof.
@@ -116,7 +119,8 @@ func TwoOperators(d *federation.Document) {
 		r := &d.Regions[i]
 		r.Operators = append(r.Operators, Key(r.Name+"-bob").Public(), Key(r.Name+"-eve").Public())
 		slices.SortFunc(r.Operators, federation.Key.Compare)
-		r.OperatorsNeeded, r.RecoveryKey = 2, Key(r.Name+"-recovery").Public()
+		r.OperatorsNeeded = 2
+		r.RecoveryKey = Key(r.Name + "-recovery").Public()
 	}
 }
 
@@ -133,23 +137,25 @@ func Unlimited(d *federation.Document) {
 func Market(d *federation.Document) {
 	for i := range d.Regions {
 		rules := market.Rules{Supply: 1_000_000 * market.Credit}
-		rules.Capacity[market.CPU], rules.UnitPrice[market.CPU] = 1000, market.Credit
-		rules.Capacity[market.GPU], rules.UnitPrice[market.GPU] = 64, 2*market.Credit
+		rules.Capacity[market.CPU] = 1000
+		rules.UnitPrice[market.CPU] = market.Credit
+		rules.Capacity[market.GPU] = 64
+		rules.UnitPrice[market.GPU] = 2 * market.Credit
 		d.Regions[i].Market = &rules
 	}
 }
 
 // Rules adds a few rules that do not change with the default ones.
 func Rules(d *federation.Document) {
-	law := Constitution(`version: 3
+	parsed := Constitution(`version: 3
 labels: {production: "*prod*"}
 rules:
 - {name: home, deny: {does: delete, where: [home, system], whole: true}, message: Name the files of the task.}
 - {name: edits, ask: {does: delete, what: edits}, message: Commit or stash them first.}
 - {name: production, ask: {does: [write, delete], label: production}, message: Try it in staging first.}
 `)
-	d.Constitution.Labels = law.Labels
-	d.Constitution.Rules = law.Rules
+	d.Constitution.Labels = parsed.Labels
+	d.Constitution.Rules = parsed.Rules
 }
 
 // DefaultRules replaces the constitution with the default one, including its rules.
@@ -178,7 +184,8 @@ func (f *Federation) Agent(id string, nowMillis int64) *Sender {
 
 // Follow makes the sender sign under a federation document and its constitution.
 func (s *Sender) Follow(d *federation.Document) {
-	s.PolicyHash, s.Document = d.Constitution.PolicyHash(), fmt.Sprintf("%x", d.Digest())
+	s.PolicyHash = d.Constitution.PolicyHash()
+	s.Document = fmt.Sprintf("%x", d.Digest())
 }
 
 // Operator returns the signer of a region's operator.
@@ -192,7 +199,9 @@ func (f *Federation) Operator(region string, nowMillis int64) *Sender {
 }
 
 // Sign returns a signed proof. The change functions can modify the draft.
-func (s *Sender) Sign(actionName string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
+func (s *Sender) Sign(
+	actionName string, data map[string]any, stateHash string, change ...func(*pci.Draft),
+) *pci.Envelope {
 	v, err := pci.FromGo(data)
 	must(err)
 	if actionName == action.SessionOpen && stateHash == "" {
@@ -201,8 +210,8 @@ func (s *Sender) Sign(actionName string, data map[string]any, stateHash string, 
 
 	s.count++
 	pub := s.Key.Public()
-	n := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
-	d := pci.Draft{
+	nonce := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
+	draft := pci.Draft{
 		Action:     actionName,
 		Data:       v,
 		PolicyHash: s.PolicyHash,
@@ -213,18 +222,18 @@ func (s *Sender) Sign(actionName string, data map[string]any, stateHash string, 
 		AgentType:  s.AgentType,
 		AgentID:    s.AgentID,
 		Timestamp:  time.UnixMilli(s.NowMillis).UTC(),
-		Nonce:      n,
-		EnvelopeID: fmt.Sprintf("%08x-0000-4000-8000-%012x", n[:4], n[4:10]),
+		Nonce:      nonce,
+		EnvelopeID: fmt.Sprintf("%08x-0000-4000-8000-%012x", nonce[:4], nonce[4:10]),
 	}
 	if s.operatorID != "" && s.AgentID == s.operatorID {
-		d.AgentID = outcome.OperatorID(pub)
+		draft.AgentID = outcome.OperatorID(pub)
 	}
 
 	for _, c := range change {
-		c(&d)
+		c(&draft)
 	}
 
-	env, err := pci.Sign(d, s.Key)
+	env, err := pci.Sign(draft, s.Key)
 	must(err)
 	return env
 }

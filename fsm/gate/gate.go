@@ -58,37 +58,38 @@ type Decision struct {
 func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
-func Predict(law *constitution.Constitution, actionName string, data pci.Value, claims Claims) (Decision, error) {
-	t := law.Thresholds
-	v := Decision{
-		PolicyHash: law.PolicyHash(), Ihsan: Threshold{claims.Ihsan, t.IhsanMin, claims.Ihsan >= t.IhsanMin},
-		SNR: Threshold{claims.SNR, t.SNRMin, claims.SNR >= t.SNRMin},
+func Predict(policy *constitution.Constitution, actionName string, data pci.Value, claims Claims) (Decision, error) {
+	t := policy.Thresholds
+	decision := Decision{
+		PolicyHash: policy.PolicyHash(),
+		Ihsan:      Threshold{Claimed: claims.Ihsan, Least: t.IhsanMin, Passed: claims.Ihsan >= t.IhsanMin},
+		SNR:        Threshold{Claimed: claims.SNR, Least: t.SNRMin, Passed: claims.SNR >= t.SNRMin},
 	}
-	v.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != v.PolicyHash
+	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		step, err := fsm.JudgeStep(law, data, claims.SNR, claims.Approved)
+		step, err := fsm.JudgeStep(policy, data, claims.SNR, claims.Approved)
 		if err != nil {
-			return v, err
+			return decision, err
 		}
-		v.Step = &step
+		decision.Step = &step
 	}
 
 	switch {
-	case !v.Ihsan.Passed:
-		v.DecidedBy = ByIhsan
-	case !v.SNR.Passed:
-		v.DecidedBy = BySNR
-	case v.HashDiffers:
-		v.DecidedBy = ByPolicyHash
-	case v.Step != nil && v.Step.Reason != "":
-		v.DecidedBy = ByRule
-	case v.Step != nil && !v.Step.Scores.Passed:
-		v.DecidedBy = ByScores
+	case !decision.Ihsan.Passed:
+		decision.DecidedBy = ByIhsan
+	case !decision.SNR.Passed:
+		decision.DecidedBy = BySNR
+	case decision.HashDiffers:
+		decision.DecidedBy = ByPolicyHash
+	case decision.Step != nil && decision.Step.Reason != "":
+		decision.DecidedBy = ByRule
+	case decision.Step != nil && !decision.Step.Scores.Passed:
+		decision.DecidedBy = ByScores
 	default:
-		v.DecidedBy = ByNone
+		decision.DecidedBy = ByNone
 	}
 
-	return v, nil
+	return decision, nil
 }
 
 // ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is

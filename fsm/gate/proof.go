@@ -20,7 +20,8 @@ func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Cl
 		if err != nil {
 			return "", data, claims, err
 		}
-		return env.Payload.Action, env.Payload.Data, Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
+		own := Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}
+		return env.Payload.Action, env.Payload.Data, own, nil
 	}
 
 	o := pci.ReadObject(v)

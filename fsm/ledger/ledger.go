@@ -94,6 +94,7 @@ func Open(r store.Reader) (*Log, error) {
 		}
 	}
 
+	// Neither an entry nor a hash may follow the last entry.
 	for _, at := range []struct {
 		part Part
 		key  []byte
@@ -174,6 +175,7 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 
 	l.edge.push(l.hashes)
 	l.key = appendNumberKey(l.key[:0], prefixSize, l.edge.size)
+	// The prefix alone is the key of the size, and the number after it is the value.
 	kv.Set(l.key[:1], l.key[1:])
 	return index, nil
 }
@@ -206,7 +208,8 @@ func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64
 		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, ErrOutOfRange)
 	}
 	if oldSize == 0 {
-		if len(proof) != 0 || oldRoot != EmptyRoot() || size == 0 && root != oldRoot {
+		changedWhileEmpty := size == 0 && root != oldRoot
+		if len(proof) != 0 || oldRoot != EmptyRoot() || changedWhileEmpty {
 			return fmt.Errorf("consistency of 0 with %d entries: wrong root or a proof that is not empty", size)
 		}
 		return nil

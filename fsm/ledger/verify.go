@@ -72,7 +72,9 @@ func (v View) Verify(
 		return err
 	}
 
-	if err := v.each(prefixHash, PartHash, tlog.StoredHashCount(size), func(int64, []byte) error { return nil }); err != nil {
+	// checkNext has compared the hashes. This pass finds surplus ones.
+	ignore := func(int64, []byte) error { return nil }
+	if err := v.each(prefixHash, PartHash, tlog.StoredHashCount(size), ignore); err != nil {
 		return err
 	}
 
@@ -116,9 +118,11 @@ func (v View) checkNext(e *edge, entry []byte) error {
 
 	for i, want := range stored {
 		at := tlog.StoredHashIndex(0, e.size) + int64(i)
-		if got, err := v.storedHash(at); err != nil {
+		got, err := v.storedHash(at)
+		if err != nil {
 			return err
-		} else if got != want {
+		}
+		if got != want {
 			return badHash(e.size, at, fmt.Sprintf("is %v, the entries give %v", got, want))
 		}
 	}

@@ -93,13 +93,16 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	}
 
 	total := 0
-	err = v.Scan(appendNumberKey(nil, prefixEntry, from), appendNumberKey(nil, prefixEntry, to), func(key, entry []byte) error {
+	lower := appendNumberKey(nil, prefixEntry, from)
+	upper := appendNumberKey(nil, prefixEntry, to)
+	err = v.Scan(lower, upper, func(key, entry []byte) error {
 		if !isKey(key, prefixEntry, from) {
 			return missing(PartEntry, from)
 		}
 
 		total += len(entry)
 		if len(entries) > 0 && total > bytesMax {
+			// End the range here, so that the rest does not count as missing.
 			to = from
 			return store.ErrEnough
 		}
@@ -187,8 +190,7 @@ const TileHeight = 8
 // too short to fill the tile to its width, the error is ErrOutOfRange.
 func (v View) Tile(t tlog.Tile) ([]byte, error) {
 	level := max(t.L, 0)
-	if t.H < 1 || t.H > tileHeightMax || t.L < -1 || t.L == -1 && t.H != TileHeight || t.H*level > sizeMaxLog2 ||
-		t.W < 1 || t.W > 1<<uint(t.H) || t.N < 0 || t.N > SizeMax>>uint(t.H) {
+	if !isValidTile(t) {
 		return nil, fmt.Errorf("tile H=%d L=%d N=%d W=%d: %w", t.H, t.L, t.N, t.W, ErrOutOfRange)
 	}
 
@@ -212,6 +214,21 @@ func (v View) Tile(t tlog.Tile) ([]byte, error) {
 	return b, nil
 }
 
+// isValidTile reports whether a tile's height, level, width and number are in range.
+func isValidTile(t tlog.Tile) bool {
+	if t.H < 1 || t.H > tileHeightMax {
+		return false
+	}
+	if t.L == -1 && t.H != TileHeight {
+		return false
+	}
+
+	validLevel := t.L >= -1 && t.H*max(t.L, 0) <= sizeMaxLog2
+	validWidth := t.W >= 1 && t.W <= 1<<uint(t.H)
+	validNumber := t.N >= 0 && t.N <= SizeMax>>uint(t.H)
+	return validLevel && validWidth && validNumber
+}
+
 func (v View) entryBundle(from, to int64) ([]byte, error) {
 	entries, err := v.Entries(from, to, math.MaxInt)
 	if err != nil {
@@ -226,7 +243,8 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 	b := make([]byte, 0, bytesTotal)
 	for i, e := range entries {
 		if len(e) > EntryBytesMax {
-			return nil, &Corruption{PartEntry, from + int64(i), fmt.Sprintf("%d bytes, at most %d", len(e), EntryBytesMax)}
+			detail := fmt.Sprintf("%d bytes, at most %d", len(e), EntryBytesMax)
+			return nil, &Corruption{Part: PartEntry, Index: from + int64(i), Detail: detail}
 		}
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(e))), e...) // #nosec G115 -- checked above
 	}

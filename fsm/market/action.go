@@ -77,6 +77,7 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 		err = s.updateValues()
 	}
 	if err != nil {
+		// The store is unchanged, but the gate may have changed the values in memory.
 		if undo := s.restoreValues(); undo != nil {
 			return StepResult{}, undo
 		}
@@ -113,7 +114,7 @@ func (s *step) settled(owner string) (*account, error) {
 	return a, nil
 }
 
-func (i Issue) apply(s *step, by Actor) error {
+func (i Issue) apply(st *step, by Actor) error {
 	if i.Resource >= ResourceCount {
 		return refuse(ReasonResource)
 	}
@@ -124,44 +125,44 @@ func (i Issue) apply(s *step, by Actor) error {
 		return err
 	}
 
-	a, err := s.settled(by.Owner)
+	buyer, err := st.settled(by.Owner)
 	if err != nil {
 		return err
 	}
 
-	before, err := s.baseline(a)
+	before, err := st.baseline(buyer)
 	if err != nil {
 		return err
 	}
-	if free := s.m.rules.Capacity[i.Resource] - s.head.Issued[i.Resource]; i.Quantity > free {
+	if free := st.m.rules.Capacity[i.Resource] - st.head.Issued[i.Resource]; i.Quantity > free {
 		return beyond(ReasonSoldOut, i.Quantity, max(free, 0))
 	}
-	if s.head.Licenses >= LicensesTotalMax {
+	if st.head.Licenses >= LicensesTotalMax {
 		return refuse(ReasonLicensesTotalMax)
 	}
 
-	cost := s.m.rules.UnitPrice[i.Resource] * i.Quantity
-	if cost > a.holder.Balance {
-		return beyond(ReasonBalance, cost, a.holder.Balance)
+	cost := st.m.rules.UnitPrice[i.Resource] * i.Quantity
+	if cost > buyer.holder.Balance {
+		return beyond(ReasonBalance, cost, buyer.holder.Balance)
 	}
 
-	a.holder.Balance -= cost
-	s.head.Treasury += cost
-	s.head.Issued[i.Resource] += i.Quantity
-	s.outcome.Paid = cost
-	s.outcome.License = s.head.Next
-	s.give(a, License{
-		Number:         s.head.Next,
+	buyer.holder.Balance -= cost
+	st.head.Treasury += cost
+	st.head.Issued[i.Resource] += i.Quantity
+	st.outcome.Paid = cost
+	st.outcome.License = st.head.Next
+	st.give(buyer, License{
+		Number:         st.head.Next,
 		Resource:       i.Resource,
 		Quantity:       i.Quantity,
 		Price:          i.Price,
-		IssuedMillis:   s.now,
-		DeclaredMillis: s.now,
+		IssuedMillis:   st.now,
+		DeclaredMillis: st.now,
 	})
 
-	s.head.Next++
-	s.head.Licenses++
-	return s.admit(a, before, false)
+	st.head.Next++
+	st.head.Licenses++
+	return st.admit(buyer, before, false)
 }
 
 func (r Reassess) apply(s *step, by Actor) error {
@@ -208,32 +209,32 @@ func (s *step) own(by Actor, number int64) (*account, int, error) {
 	}
 }
 
-func (b Buy) apply(s *step, by Actor) error {
+func (b Buy) apply(st *step, by Actor) error {
 	if err := checkPrice(by, b.Price); err != nil {
 		return err
 	}
 
-	buyer, err := s.settled(by.Owner)
+	buyer, err := st.settled(by.Owner)
 	if err != nil {
 		return err
 	}
 
-	l, found, err := s.m.License(b.License)
+	license, found, err := st.m.License(b.License)
 	switch {
 	case err != nil:
 		return err
 	case !found:
 		return refuse(ReasonLicenseUnknown)
-	case l.Owner == by.Owner:
+	case license.Owner == by.Owner:
 		return refuse(ReasonOwnLicense)
 	}
 
-	seller, err := s.settled(l.Owner)
+	seller, err := st.settled(license.Owner)
 	if err != nil {
 		return err
 	}
 
-	before, err := s.baseline(buyer)
+	before, err := st.baseline(buyer)
 	if err != nil {
 		return err
 	}
@@ -242,22 +243,23 @@ func (b Buy) apply(s *step, by Actor) error {
 	switch {
 	case at < 0:
 		return refuse(ReasonLicenseUnknown)
-	case l.Price > b.Limit:
-		return beyond(ReasonPriceRose, l.Price, max(b.Limit, 0))
-	case l.Price > buyer.holder.Balance:
-		return beyond(ReasonBalance, l.Price, buyer.holder.Balance)
+	case license.Price > b.Limit:
+		return beyond(ReasonPriceRose, license.Price, max(b.Limit, 0))
+	case license.Price > buyer.holder.Balance:
+		return beyond(ReasonBalance, license.Price, buyer.holder.Balance)
 	}
 
-	buyer.holder.Balance -= l.Price
-	seller.holder.Balance += l.Price
-	s.outcome.Paid = l.Price
-	s.outcome.License = b.License
+	buyer.holder.Balance -= license.Price
+	seller.holder.Balance += license.Price
+	st.outcome.Paid = license.Price
+	st.outcome.License = b.License
+
 	seller.licenses = append(seller.licenses[:at], seller.licenses[at+1:]...)
 	seller.updateRecord()
-	l.Price = b.Price
-	l.DeclaredMillis = s.now
-	s.give(buyer, l)
-	return s.admit(buyer, before, len(seller.licenses) == 0)
+	license.Price = b.Price
+	license.DeclaredMillis = st.now
+	st.give(buyer, license)
+	return st.admit(buyer, before, len(seller.licenses) == 0)
 }
 
 func (r Release) apply(s *step, by Actor) error {

@@ -114,13 +114,13 @@ func TestLifeOfALicense(t *testing.T) {
 		t.Errorf("ann has %d, ben %d", a, b)
 	}
 	if l, ok, err := m.License(o.License); err != nil || !ok || l.Owner != "ben" || l.Price != 12*credit || l.IssuedMillis != start || l.LapsesMillis() != start+hour/2+hour/10+market.LapseMillis {
-		t.Errorf("%+v, %v, %v", l, ok, err)
+		t.Errorf("the bought license is %+v, %v, %v; want ben's, newly declared at 12 credits", l, ok, err)
 	}
 
 	// Ben is the only holder at the end of the hour, so he gets all the tax.
 	s := epoch(t, m, start+hour)
 	if tax := 12 * int64(credit) * 5 / 100 * 4 / 10; s.Tax != tax || s.PaidOut != tax+credit/2+credit/20 || s.Each != s.PaidOut || m.Head().Pot != 0 {
-		t.Errorf("%+v", s)
+		t.Errorf("the epoch settled %+v, want a tax of %d and the whole pot paid to ben", s, tax)
 	}
 
 	must(t, m, start+hour, by("ben"), market.Release{License: o.License})
@@ -274,7 +274,7 @@ func TestRefusals(t *testing.T) {
 	}
 
 	if r := market.Reason("no such"); r.Code() != pci.RejectInternalError || r.Sentence() != "" {
-		t.Errorf("%v, %q", r.Code(), r.Sentence())
+		t.Errorf("an unknown reason has %v and %q, want an internal error and no sentence", r.Code(), r.Sentence())
 	}
 }
 
@@ -364,7 +364,7 @@ func TestGiniGate(t *testing.T) {
 	// The epoch brings the coefficient within its limit, and lowers values no more than necessary.
 	s := epoch(t, m, start+hour)
 	if s.Lowered != 2 || s.Cap == 0 || s.After.Millionths() < 349_999 {
-		t.Errorf("%+v", s)
+		t.Errorf("the epoch settled %+v, want two holders lowered just to the Gini limit", s)
 	}
 }
 

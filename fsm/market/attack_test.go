@@ -39,7 +39,7 @@ func tries(t testing.TB, m *market.Market, now int64, actor market.Actor, action
 	_, err := m.Apply(now, actor, action)
 	var refusal *market.RefusedError
 	if err != nil && !errors.As(err, &refusal) {
-		t.Fatalf("%+v: %v", action, err)
+		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
 	}
 	return err == nil
 }
@@ -112,7 +112,7 @@ func TestAttackHoarder(t *testing.T) {
 	s = epoch(t, m, start+2*hour)
 	t.Logf("after %d newcomers the epoch lowers it to %.0f credits", bought*10, credits(value(t, m, "hoarder")))
 	if s.Lowered != 1 || value(t, m, "hoarder") >= before {
-		t.Errorf("%+v", s)
+		t.Errorf("the epoch settled %+v, want only the hoarder lowered, to below %d", s, before)
 	}
 }
 

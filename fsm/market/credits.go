@@ -14,7 +14,8 @@ func FormatCredits(micro int64) string {
 	sign := ""
 	n := unsigned(micro)
 	if micro < 0 {
-		sign, n = "-", -n // works for the lowest int64, too
+		sign = "-"
+		n = -n // works for the lowest int64, too
 	}
 	text := fmt.Sprintf("%s%d.%0*d", sign, n/Credit, creditDigits, n%Credit)
 	return strings.TrimSuffix(strings.TrimRight(text, "0"), ".")
@@ -23,7 +24,9 @@ func FormatCredits(micro int64) string {
 // ParseCredits parses credits such as 2.5. It accepts at most six decimals, no sign and no exponent.
 func ParseCredits(text string) (int64, error) {
 	whole, part, pointed := strings.Cut(text, ".")
-	if whole == "" || pointed && part == "" || len(part) > creditDigits || strings.Trim(whole+part, "0123456789") != "" {
+	endsWithPoint := pointed && part == ""
+	onlyDigits := strings.Trim(whole+part, "0123456789") == ""
+	if whole == "" || endsWithPoint || len(part) > creditDigits || !onlyDigits {
 		return 0, fmt.Errorf("%.40q is not an amount of credits: write for example 12 or 2.5, with at most %d decimals",
 			text, creditDigits)
 	}

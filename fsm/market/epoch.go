@@ -35,35 +35,35 @@ func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMi
 //
 // The errors are [ErrEpoch] if no epoch is due, [ErrTime], [ErrRecords] and those of the store.
 func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
-	s, err := m.begin(nowMillis)
+	st, err := m.begin(nowMillis)
 	if err != nil {
 		return Settlement{}, err
 	}
 	if !m.Due(nowMillis) {
 		return Settlement{}, ErrEpoch
 	}
-	if err := s.loadAll(); err != nil {
+	if err := st.loadAll(); err != nil {
 		return Settlement{}, m.breaks(err)
 	}
 
 	result := Settlement{Epochs: m.due(nowMillis) - m.head.Epoch}
-	s.head.Epoch = m.due(nowMillis)
-	for _, a := range s.accounts {
-		s.settle(a)
+	st.head.Epoch = m.due(nowMillis)
+	for _, a := range st.accounts {
+		st.settle(a)
 	}
 
-	s.level(&result)
-	s.payOut(&result)
-	result.Tax = s.outcome.Tax
-	result.Lapsed = int64(len(s.outcome.Lapsed))
-	result.Revoked = int64(len(s.outcome.Revoked))
-	if !s.conserves() {
+	st.level(&result)
+	st.payOut(&result)
+	result.Tax = st.outcome.Tax
+	result.Lapsed = int64(len(st.outcome.Lapsed))
+	result.Revoked = int64(len(st.outcome.Revoked))
+	if !st.conserves() {
 		return Settlement{}, m.breaks(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
 	}
 
-	m.values = valuesOf(s.sorted())
+	m.values = valuesOf(st.sorted())
 	result.After = m.values.gini
-	return result, s.commit()
+	return result, st.commit()
 }
 
 // sorted returns the declared values of all holders in ascending order.
@@ -102,6 +102,7 @@ func (s *step) level(result *Settlement) {
 	for _, a := range s.accounts {
 		switch value := a.holder.Value; {
 		case len(a.licenses) == 0:
+			// The account lost all its licenses in this settlement, so it has no value to level.
 		case value < result.Floor:
 			s.setValue(a, result.Floor)
 			result.Lifted++

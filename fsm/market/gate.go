@@ -39,6 +39,8 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 		return err
 	}
 
+	// counted includes an emptied seller, with value 0. mean is the distribution whose mean the gainer is compared
+	// with.
 	counted := after
 	if emptied {
 		counted = after.withZero()
@@ -55,6 +57,7 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	case after.belowFloor(value):
 		return beyond(ReasonFloor, value, after.floorFor(value))
 	case counted.Compare(before.gini) > 0 && counted.Exceeds(GiniLimitPercent) && mean.aboveMean(value):
+		// The step raises inequality, ends above the limit, and favors a holder above the mean.
 		return beyond(ReasonGini, counted.Millionths(), GiniLimitPercent*10_000)
 	}
 

@@ -20,7 +20,9 @@ type Gini struct {
 // GiniOf returns the coefficient of at most [HoldersMax] values from 0 to [ValueMax], in O(n log n).
 func GiniOf(values []int64) (Gini, error) {
 	sorted := slices.Sorted(slices.Values(values))
-	if n := len(sorted); n > HoldersMax || n > 0 && (sorted[0] < 0 || sorted[n-1] > ValueMax) {
+	n := len(sorted)
+	outOfRange := n > 0 && (sorted[0] < 0 || sorted[n-1] > ValueMax)
+	if n > HoldersMax || outOfRange {
 		return Gini{}, fmt.Errorf("%w: %d of them, from %d to %d", ErrValues, n, sorted[0], sorted[n-1])
 	}
 	var g Gini
@@ -52,21 +54,25 @@ func (g Gini) denominator() uint128 { return product(unsigned(g.holders), unsign
 
 // Compare returns -1, 0 or 1 if g is less than, equal to or greater than o. It is exact.
 func (g Gini) Compare(o Gini) int {
-	a, b, c, d := g.differences, g.denominator(), o.differences, o.denominator()
-	if g.flat() {
-		a = uint128{}
-		b = uint128{lo: 1}
-	}
-	if o.flat() {
-		c = uint128{}
-		d = uint128{lo: 1}
-	}
+	a, b := g.ratio()
+	c, d := o.ratio()
 	return compareRatios(a, b, c, d)
+}
+
+// ratio returns the coefficient as a fraction whose denominator is not 0.
+func (g Gini) ratio() (numerator, denominator uint128) {
+	if g.flat() {
+		return uint128{}, uint128{lo: 1}
+	}
+	return g.differences, g.denominator()
 }
 
 // Exceeds reports whether the coefficient is above a percentage. It is exact.
 func (g Gini) Exceeds(percent int64) bool {
-	return !g.flat() && compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(percent)}, uint128{lo: 100}) > 0
+	if g.flat() {
+		return false
+	}
+	return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(percent)}, uint128{lo: 100}) > 0
 }
 
 // Millionths returns the coefficient in millionths, rounded down. It is the same on every processor.

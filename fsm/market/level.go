@@ -45,7 +45,9 @@ func (s *spread) cap() (height int64, needed bool) {
 	if !s.capped(highest).Exceeds(GiniLimitPercent) {
 		return highest, false
 	}
-	return firstOf(lowest+1, highest, func(height int64) bool { return s.capped(height).Exceeds(GiniLimitPercent) }) - 1, true
+
+	tooHigh := func(height int64) bool { return s.capped(height).Exceeds(GiniLimitPercent) }
+	return firstOf(lowest+1, highest, tooHigh) - 1, true
 }
 
 // floor returns the lowest height at which no max(x, height) is below the mean divided by FloorDivisor.

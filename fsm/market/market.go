@@ -39,9 +39,12 @@ func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if nowMillis < 0 || nowMillis > timeMillisMax {
 		return nil, fmt.Errorf("%w: %d", ErrTime, nowMillis)
 	}
-	if _, found, err := store.Head(); err != nil {
+
+	_, found, err := store.Head()
+	if err != nil {
 		return nil, fmt.Errorf("market: read the head: %w", err)
-	} else if found {
+	}
+	if found {
 		return nil, ErrBootstrapped
 	}
 
@@ -89,7 +92,9 @@ func Open(store Store, rules Rules) (*Market, error) {
 	}
 
 	slices.Sort(values)
-	if n := len(values); n > HoldersMax || n > 0 && (values[0] < Credit || values[n-1] > ValueMax) {
+	n := len(values)
+	outOfRange := n > 0 && (values[0] < Credit || values[n-1] > ValueMax)
+	if n > HoldersMax || outOfRange {
 		return nil, fmt.Errorf("%w: %d holders declare %d to %d micro-credits", ErrRecords, n, values[0], values[n-1])
 	}
 
@@ -139,6 +144,7 @@ func (m *Market) checkTime(nowMillis int64) error {
 	return nil
 }
 
+// breaks makes every later step fail until the market is opened again. It returns err.
 func (m *Market) breaks(err error) error {
 	m.broken = fmt.Errorf("market: open it again: %w", err)
 	return err
@@ -198,6 +204,38 @@ func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64,
 	return units, nil
 }
 
+// auditHolder checks a holder's record against its licenses. It adds their units to issued, by resource.
+func (m *Market) auditHolder(holder Holder, issued []int64) error {
+	validTime := holder.TaxedMillis >= 0 && holder.TaxedMillis <= m.head.TimeMillis
+	validLicenses := len(holder.Licenses) <= LicensesMax && slices.IsSorted(holder.Licenses)
+	isEmpty := holder.Balance == 0 && len(holder.Licenses) == 0
+	if !validTime || !validLicenses || holder.Balance < 0 || isEmpty {
+		return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v",
+			ErrRecords, holder.Owner, holder.Balance, holder.Licenses)
+	}
+
+	var value int64
+	for _, number := range holder.Licenses {
+		license, found, err := m.License(number)
+		if err != nil {
+			return err
+		}
+
+		matches := found && license.Owner == holder.Owner && license.Number == number
+		if !matches || !license.inRange() || number >= m.head.Next {
+			return fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, holder.Owner, number, license)
+		}
+		value += license.Price
+		issued[license.Resource] += license.Quantity
+	}
+
+	if value != holder.Value {
+		return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d",
+			ErrRecords, holder.Owner, value, holder.Value)
+	}
+	return nil
+}
+
 // Audit reads all records and returns the first contradiction between them or with the values in memory. The errors are
 // [ErrRecords] and those of the store.
 func (m *Market) Audit() error {
@@ -210,32 +248,14 @@ func (m *Market) Audit() error {
 	licenses := int64(0)
 	var values []int64
 	err := m.store.Holders(func(h Holder) error {
-		if h.TaxedMillis < 0 || h.TaxedMillis > m.head.TimeMillis || h.Balance < 0 || h.Balance == 0 && len(h.Licenses) == 0 || len(h.Licenses) > LicensesMax || !slices.IsSorted(h.Licenses) {
-			return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v",
-				ErrRecords, h.Owner, h.Balance, h.Licenses)
+		if err := m.auditHolder(h, issued); err != nil {
+			return err
 		}
 
 		credits += h.Balance
-		var value int64
-		for _, number := range h.Licenses {
-			l, found, err := m.store.License(number)
-			if err != nil {
-				return fmt.Errorf("market: read license %d: %w", number, err)
-			}
-			if !found || !l.inRange() || l.Owner != h.Owner || l.Number != number || number >= m.head.Next {
-				return fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, h.Owner, number, l)
-			}
-			value += l.Price
-			issued[l.Resource] += l.Quantity
-			licenses++
-		}
-
-		if value != h.Value {
-			return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d",
-				ErrRecords, h.Owner, value, h.Value)
-		}
+		licenses += int64(len(h.Licenses))
 		if len(h.Licenses) > 0 {
-			values = append(values, value)
+			values = append(values, h.Value)
 		}
 		return nil
 	})

@@ -79,7 +79,7 @@ func (w *world) copied(t failer) *world {
 
 func (w *world) check(t failer) {
 	if err := w.Audit(); err != nil {
-		t.Fatalf("%v", err)
+		t.Fatalf("audit the market: %v", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func verdict(t failer, before, after map[string]int64, gainer string) market.Rea
 
 		g, err := market.GiniOf(list)
 		if err != nil {
-			t.Fatalf("%v", err)
+			t.Fatalf("compute the Gini coefficient of %v: %v", list, err)
 		}
 		return g
 	}
@@ -265,7 +265,7 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 			t.Fatalf("%+v by %q was let in, by the rule it is %s", action, actor.Owner, predicted)
 		}
 	case !errors.As(err, &refusal):
-		t.Fatalf("%+v: %v", action, err)
+		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
 	case w.dump(t) != before || w.Gini() != gini:
 		t.Fatalf("%+v was refused (%v) and has changed something", action, err)
 	case refusal.Reason == market.ReasonGini || refusal.Reason == market.ReasonFloor:
@@ -402,7 +402,7 @@ func FuzzSteps(f *testing.F) {
 
 			var refusal *market.RefusedError
 			if _, err := w.Apply(w.now, by(owner), action); err != nil && !errors.As(err, &refusal) {
-				t.Fatalf("%+v: %v", action, err)
+				t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
 			}
 			w.check(t)
 		}

@@ -40,8 +40,10 @@ type License struct {
 
 // inRange reports whether the values are in range. Sums over damaged records could overflow.
 func (l *License) inRange() bool {
-	return l.Resource < ResourceCount && l.Quantity >= 1 && l.Quantity <= QuantityMax && l.Price >= Credit && l.Price <= ValueMax &&
-		l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
+	validQuantity := l.Quantity >= 1 && l.Quantity <= QuantityMax
+	validPrice := l.Price >= Credit && l.Price <= ValueMax
+	validTime := l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
+	return l.Resource < ResourceCount && validQuantity && validPrice && validTime
 }
 
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.

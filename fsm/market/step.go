@@ -16,7 +16,8 @@ type step struct {
 	accounts []*account
 	writes   []write // of licenses, in order; later ones win
 	outcome  StepResult
-	all      []License // ascending; set only if all accounts are loaded, when one pass is faster than looking each license up
+	// all is ascending; set only if all accounts are loaded, when one pass is faster than looking each license up.
+	all []License
 }
 
 type write struct {
@@ -69,8 +70,11 @@ func (s *step) load(owner string) (*account, error) {
 	return s.add(h, found)
 }
 
+// add loads a holder's licenses, and adds its account to the step. existed says whether the store has the holder.
 func (s *step) add(h Holder, existed bool) (*account, error) {
-	if h.TaxedMillis < 0 || h.TaxedMillis > timeMillisMax || h.Balance < 0 || h.Balance > SupplyMax || len(h.Licenses) > LicensesMax {
+	validTime := h.TaxedMillis >= 0 && h.TaxedMillis <= timeMillisMax
+	validBalance := h.Balance >= 0 && h.Balance <= SupplyMax
+	if !validTime || !validBalance || len(h.Licenses) > LicensesMax {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
 
@@ -232,8 +236,10 @@ func (m *Market) countValue(a *account, value int64) error {
 	if a.counted == value {
 		return nil
 	}
-	if a.counted != noValue && !m.values.remove(a.counted) {
-		return m.breaks(fmt.Errorf("%w: no holder declares %d", ErrRecords, a.counted))
+	if a.counted != noValue {
+		if found := m.values.remove(a.counted); !found {
+			return m.breaks(fmt.Errorf("%w: no holder declares %d", ErrRecords, a.counted))
+		}
 	}
 	if value != noValue {
 		m.values.insert(value)

@@ -249,7 +249,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 		_, used := open().Units(start+1, "ann", market.CPU)
 		for what, err := range map[string]error{"step": stepped, "epoch": settled, "units": used} {
 			if !errors.Is(err, market.ErrRecords) {
-				t.Errorf("%s: %s: %v", name, what, err)
+				t.Errorf("%s: %s returned %v, want ErrRecords", name, what, err)
 			}
 		}
 
@@ -297,7 +297,7 @@ func TestWorkedExample(t *testing.T) {
 
 	s := epoch(t, m, start+hour)
 	if s.Floor != 5333334 || s.Lifted != 1 || s.Cap != 32166668 || s.Lowered != 1 || s.Tax != 4100000 || s.Each != 1025000 {
-		t.Errorf("%+v", s)
+		t.Errorf("the epoch settled %+v, want the numbers of the worked example", s)
 	}
 	if value(t, m, "a") != s.Floor || value(t, m, "d") != s.Cap {
 		t.Errorf("a declares %d, d %d", value(t, m, "a"), value(t, m, "d"))

@@ -1,6 +1,7 @@
 package market
 
 import (
+	"cmp"
 	"math/big"
 	"math/bits"
 )
@@ -33,14 +34,10 @@ func (a uint128) times(b uint64) uint128 {
 }
 
 func (a uint128) compare(b uint128) int {
-	switch {
-	case a.hi < b.hi || a.hi == b.hi && a.lo < b.lo:
-		return -1
-	case a == b:
-		return 0
-	default:
-		return 1
+	if a.hi != b.hi {
+		return cmp.Compare(a.hi, b.hi)
 	}
+	return cmp.Compare(a.lo, b.lo)
 }
 
 func (a uint128) big() *big.Int {

@@ -62,8 +62,11 @@ func (t *values) find(v int64) (in, at int, distance uint128) {
 	}
 
 	below += int64(at)
-	distance = product(unsigned(v), unsigned(below)).plus(uint128{lo: unsigned(t.gini.total - sum)})
-	return in, at, distance.minus(product(unsigned(v), unsigned(t.gini.holders-below)).plus(uint128{lo: unsigned(sum)}))
+
+	// Each value x below v adds v − x to the distance, and each other one x − v.
+	added := product(unsigned(v), unsigned(below)).plus(uint128{lo: unsigned(t.gini.total - sum)})
+	subtracted := product(unsigned(v), unsigned(t.gini.holders-below)).plus(uint128{lo: unsigned(sum)})
+	return in, at, added.minus(subtracted)
 }
 
 func (t *values) insert(v int64) {

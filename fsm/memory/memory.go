@@ -55,11 +55,14 @@ func IsTeam(scope string) bool { return strings.HasPrefix(scope, TeamPrefix) }
 // CheckScope checks the form of a scope.
 func CheckScope(scope string) error {
 	kind, name, _ := strings.Cut(scope, ":")
-	named := name != "" && len(name) <= NameBytesMax && strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") == ""
-	if scope == Person || named && (kind+":" == ProjectPrefix || kind+":" == TeamPrefix) {
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
+	validName := name != "" && len(name) <= NameBytesMax && strings.Trim(name, alphabet) == ""
+	takesName := kind+":" == ProjectPrefix || kind+":" == TeamPrefix
+	if scope == Person || (takesName && validName) {
 		return nil
 	}
-	return fmt.Errorf("the scope %.40q must be person, project:ID or team:NAME, with 1 to %d letters, digits, '.', '_' and '-' of ASCII after the colon", scope, NameBytesMax)
+	return fmt.Errorf("the scope %.40q must be person, project:ID or team:NAME, with 1 to %d letters, digits, '.', "+
+		"'_' and '-' of ASCII after the colon", scope, NameBytesMax)
 }
 
 // Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval
@@ -87,44 +90,46 @@ type Store struct {
 // Call returns the id that a person approves, and that data.approval then names. It covers every field.
 // So the approved proof must have the same text with the same salt as the one that waited.
 func (s *Store) Call() string {
-	return fmt.Sprintf("%x",
-		sha256.Sum256(fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
-			s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)))
+	fields := fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
+		s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)
+	return fmt.Sprintf("%x", sha256.Sum256(fields))
 }
 
 // ReadStore reads the members of a [Store]. It reports faults to the object.
-func ReadStore(o *pci.Object) Store {
-	s := Store{Scope: o.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: o.OptionalInt("until", 0)}
-	if err := CheckScope(s.Scope); err != nil {
-		o.Fault("data.scope: %v", err)
+func ReadStore(data *pci.Object) Store {
+	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
+	if err := CheckScope(store.Scope); err != nil {
+		data.Fault("data.scope: %v", err)
 	}
 
-	text, _ := o.Any("text")
+	text, _ := data.Any("text")
 	d, ok := detached.ParseDigest(text)
-	s.Text = d.SHA256
+	store.Text = d.SHA256
 	if !ok {
-		o.Fault("data.text must be the digest of a text beside the proof, because a text in the ledger could never be erased")
+		data.Fault("data.text must be the digest of a text beside the proof, " +
+			"because a text in the ledger could never be erased")
 	} else if d.Length > TextMax {
-		o.Fault("data.text has %d characters, and a memory has at most %d: shorten it, or store several", d.Length, TextMax)
+		data.Fault("data.text has %d characters, and a memory has at most %d: shorten it, or store several",
+			d.Length, TextMax)
 	}
 
-	if o.Has("replaces") {
-		s.Replaces = ReadID(o, "replaces")
+	if data.Has("replaces") {
+		store.Replaces = ReadID(data, "replaces")
 	}
-	if o.Has("sources") {
-		s.Sources = o.Texts("sources", SourcesMax, 64)
+	if data.Has("sources") {
+		store.Sources = data.Texts("sources", SourcesMax, 64)
 	}
 
-	for i, source := range s.Sources {
-		if !isDigest(source) || slices.Contains(s.Sources[:i], source) {
-			o.Fault("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
+	for i, source := range store.Sources {
+		if !isDigest(source) || slices.Contains(store.Sources[:i], source) {
+			data.Fault("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
 		}
 	}
 
-	if o.Has("until") && s.Until <= 0 {
-		o.Fault("data.until must be a time in Unix milliseconds")
+	if data.Has("until") && store.Until <= 0 {
+		data.Fault("data.until must be a time in Unix milliseconds")
 	}
-	return s
+	return store
 }
 
 // ReadID reads a member that has the id of a memory. It reports faults to the object.

@@ -42,43 +42,45 @@ func (u *Unit) MarshalBinary() ([]byte, error) {
 	return u.AppendBinary(make([]byte, 0, headerBytes+int(u.count)*valueBytes))
 }
 
-// UnmarshalBinary decodes a unit. If b is not exactly the encoding of a unit, it returns [ErrFormat] and leaves u
+// UnmarshalBinary decodes a unit. If data is not exactly the encoding of a unit, it returns [ErrFormat] and leaves u
 // unchanged.
-func (u *Unit) UnmarshalBinary(b []byte) error {
-	if len(b) < headerBytes || b[0] != encodingVersion {
-		return fmt.Errorf("%w: %d bytes do not start with a header of version %d", ErrFormat, len(b), encodingVersion)
+func (u *Unit) UnmarshalBinary(data []byte) error {
+	if len(data) < headerBytes || data[0] != encodingVersion {
+		return fmt.Errorf("%w: %d bytes do not start with a header of version %d",
+			ErrFormat, len(data), encodingVersion)
 	}
 
-	window := b[1]
-	count := b[2]
-	if window < 1 || window > WindowMax || count > window || len(b) != headerBytes+int(count)*valueBytes {
-		return fmt.Errorf("%w: %d bytes for %d observations in a window of %d", ErrFormat, len(b), count, window)
+	window := data[1]
+	count := data[2]
+	if window < 1 || window > WindowMax || count > window || len(data) != headerBytes+int(count)*valueBytes {
+		return fmt.Errorf("%w: %d bytes for %d observations in a window of %d", ErrFormat, len(data), count, window)
 	}
 
 	var head [4]float64
 	for i := range head {
-		head[i] = readFloat(b[3+i*8:])
+		head[i] = readFloat(data[3+i*8:])
 	}
 
-	r := Unit{alpha: head[0], beta: head[1], gamma: head[2], window: window}
+	decoded := Unit{alpha: head[0], beta: head[1], gamma: head[2], window: window}
 	belief := head[3]
+	movedWithoutObservation := count == 0 && belief != beliefStart
 	switch {
-	case !r.weighted():
-		return fmt.Errorf("%w: weights %v, %v, %v", ErrFormat, r.alpha, r.beta, r.gamma)
-	case !inUnit(belief) || count == 0 && belief != beliefStart:
+	case !decoded.weighted():
+		return fmt.Errorf("%w: weights %v, %v, %v", ErrFormat, decoded.alpha, decoded.beta, decoded.gamma)
+	case !inUnit(belief) || movedWithoutObservation:
 		return fmt.Errorf("%w: belief %v after %d observations", ErrFormat, belief, count)
 	}
 
-	for at := headerBytes; at < len(b); at += valueBytes {
-		v := readFloat(b[at:])
+	for at := headerBytes; at < len(data); at += valueBytes {
+		v := readFloat(data[at:])
 		if !inUnit(v) {
 			return fmt.Errorf("%w: observation %v", ErrFormat, v)
 		}
-		r.push(v)
+		decoded.push(v)
 	}
 
-	r.settle(belief)
-	*u = r
+	decoded.settle(belief)
+	*u = decoded
 	return nil
 }
 

@@ -333,7 +333,7 @@ func FuzzUnmarshalBinary(f *testing.F) {
 		for range 2 * WindowMax {
 			s, err := u.Observe(0.4)
 			if err != nil || !inUnit(s.Belief) || !inUnit(s.Entropy) || !inUnit(s.Potential) {
-				t.Fatalf("%+v, %v", s, err)
+				t.Fatalf("Observe on a decoded unit = %+v, %v; want a state within [0, 1]", s, err)
 			}
 		}
 	})

@@ -49,7 +49,8 @@ type AgentStatus struct {
 	Reputation  float64      `json:"reputation"`
 	Breaker     BreakerState `json:"breaker"`               // clear, throttled, muted or probation
 	EnoughFrom  Time         `json:"enough_from,omitempty"` // when the agent may make the claim that was refused
-	Until       Time         `json:"until,omitempty"`       // when its proofs are accepted again, after a mute, a throttled minute or an exhausted quota
+	// when its proofs are accepted again, after a mute, a throttled minute or an exhausted quota
+	Until Time `json:"until,omitempty"`
 }
 
 // Conduct is a region's record of an agent's proofs.
@@ -130,17 +131,18 @@ type Beyond struct {
 // Epoch is a settlement of a market, for one epoch or for several that have ended. An epoch is an hour of log time.
 // Amounts are in micro-credits. Gini coefficients are in millionths, rounded down.
 type Epoch struct {
-	Number     int64 `json:"number"`      // number of epochs settled so far
-	Epochs     int64 `json:"epochs"`      // number of epochs in this settlement
-	Tax        int64 `json:"tax_micro"`   // collected in this settlement
-	PaidOut    int64 `json:"paid_micro"`  // to all holders together
-	Each       int64 `json:"each_micro"`  // to each holder
-	Lapsed     int64 `json:"lapsed"`      // licenses that were not reassessed in time, or no longer fit
-	Revoked    int64 `json:"revoked"`     // licenses whose tax could not be paid
-	Floor      int64 `json:"floor_micro"` // lowest declared value; holders below were raised to it
-	Lifted     int64 `json:"lifted"`      // number of holders whose declared value was raised
-	Cap        int64 `json:"cap_micro"`   // highest declared value; holders above were lowered to it; 0 if the Gini was within its limit
-	Lowered    int64 `json:"lowered"`     // number of holders whose declared value was lowered
+	Number  int64 `json:"number"`      // number of epochs settled so far
+	Epochs  int64 `json:"epochs"`      // number of epochs in this settlement
+	Tax     int64 `json:"tax_micro"`   // collected in this settlement
+	PaidOut int64 `json:"paid_micro"`  // to all holders together
+	Each    int64 `json:"each_micro"`  // to each holder
+	Lapsed  int64 `json:"lapsed"`      // licenses that were not reassessed in time, or no longer fit
+	Revoked int64 `json:"revoked"`     // licenses whose tax could not be paid
+	Floor   int64 `json:"floor_micro"` // lowest declared value; holders below were raised to it
+	Lifted  int64 `json:"lifted"`      // number of holders whose declared value was raised
+	// highest declared value; holders above were lowered to it; 0 if the Gini was within its limit
+	Cap        int64 `json:"cap_micro"`
+	Lowered    int64 `json:"lowered"` // number of holders whose declared value was lowered
 	GiniBefore int64 `json:"gini_before_ppm"`
 	GiniAfter  int64 `json:"gini_after_ppm"`
 	Holders    int64 `json:"holders"`

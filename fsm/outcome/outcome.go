@@ -58,10 +58,11 @@ type Receipt struct {
 	Reason     string   `json:"reason,omitempty"` // token that refines the code, for programs
 	Message    string   `json:"message"`          // a sentence for people: what happened and what to do
 	Region     string   `json:"region"`
-	Index      *int64   `json:"index" jsonschema:"nullable"` // of the entry in the region's ledger; nil if there is none
-	Time       Time     `json:"time,omitempty"`
-	Action     string   `json:"action,omitempty"`
-	AgentID    string   `json:"agent_id,omitempty"`
+	// of the entry in the region's ledger; nil if there is none
+	Index   *int64 `json:"index" jsonschema:"nullable"`
+	Time    Time   `json:"time,omitempty"`
+	Action  string `json:"action,omitempty"`
+	AgentID string `json:"agent_id,omitempty"`
 	Details
 	Finality string `json:"finality"`
 	Repeated bool   `json:"repeated"` // a retry got the receipt of the first attempt
@@ -83,19 +84,26 @@ func (r *Receipt) Err() error {
 // Details is what the gates computed for a proof, and what the proof changed. Nodes send it in CBOR, so the number of a
 // field must never change.
 type Details struct {
-	Session string              `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
-	Head    string              `json:"head,omitempty" cbor:"12,keyasint,omitempty"`   // hash of the session node that the proof made
-	State   string              `json:"state,omitempty" cbor:"13,keyasint,omitempty"`  // state of that node
-	Record  string              `json:"record,omitempty" cbor:"25,keyasint,omitempty"` // SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
-	NTU     *ntu.State          `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`    // of the session's unit, after an accepted transition
-	Ruling  *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"` // the constitution's rule that matched the step
-	Fate    *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
-	Budget  *Budget             `json:"budget,omitempty" cbor:"17,keyasint,omitempty"` // remaining budget of the new node, or the budget that was exceeded
-	Agent   *AgentStatus        `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`  // the sender's, after this proof; nil for operators and for unknown agents that were refused
+	Session string `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
+	// hash of the session node that the proof made
+	Head  string `json:"head,omitempty" cbor:"12,keyasint,omitempty"`
+	State string `json:"state,omitempty" cbor:"13,keyasint,omitempty"` // state of that node
+	// SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
+	Record string `json:"record,omitempty" cbor:"25,keyasint,omitempty"`
+	// of the session's unit, after an accepted transition
+	NTU *ntu.State `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`
+	// the constitution's rule that matched the step
+	Ruling *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
+	Fate   *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
+	// remaining budget of the new node, or the budget that was exceeded
+	Budget *Budget `json:"budget,omitempty" cbor:"17,keyasint,omitempty"`
+	// the sender's, after this proof; nil for operators and for unknown agents that were refused
+	Agent *AgentStatus `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`
 
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
-	Beyond     *Beyond     `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`     // the amount that the market refused
+	// the amount that the market refused
+	Beyond *Beyond `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
 }
 
 // Proof is the outcome of a proof, as the ledger records it.
@@ -108,9 +116,10 @@ type Proof struct {
 // Pattern is a pattern that an agent learned and published, as a node stores it. Belief, entropy and
 // observations are the agent's own claims. A pattern without a digest has only a name, a statement and a count.
 type Pattern struct {
-	From         string  `json:"from"`     // agent, children or parent
-	Children     int64   `json:"children"` // number of children that report it: this federation's, or what the parent says
-	Digest       string  `json:"digest"`   // digest of the envelope that published it
+	From string `json:"from"` // agent, children or parent
+	// number of children that report it: this federation's, or what the parent says
+	Children     int64   `json:"children"`
+	Digest       string  `json:"digest"` // digest of the envelope that published it
 	Region       string  `json:"region"`
 	Agent        string  `json:"agent"`
 	Name         string  `json:"name"`
@@ -140,8 +149,9 @@ type ListedPattern struct {
 
 // StateVersionStatus says which state version the region uses, and why the next one is not in force yet.
 type StateVersionStatus struct {
-	InForce  int64    `json:"in_force"`            // 0 before the first entry
-	Known    int64    `json:"known"`               // newest version that this node's program knows
-	Newer    int64    `json:"newer,omitempty"`     // version that other nodes of the region know and this one does not; this node stops when it comes into force
+	InForce int64 `json:"in_force"` // 0 before the first entry
+	Known   int64 `json:"known"`    // newest version that this node's program knows
+	// version that other nodes of the region know and this one does not; this node stops when it comes into force
+	Newer    int64    `json:"newer,omitempty"`
 	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that do not know the next version
 }

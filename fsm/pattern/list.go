@@ -41,7 +41,9 @@ func Fit(items []Item) (list []Item) {
 			break
 		}
 
-		valid := x.Name != "" && len(x.Name) <= NameBytesMax && x.Statement != "" && len(x.Statement) <= StatementBytesMax && x.Children >= 0 && x.Children <= ChildrenMax
+		validName := x.Name != "" && len(x.Name) <= NameBytesMax
+		validStatement := x.Statement != "" && len(x.Statement) <= StatementBytesMax
+		valid := validName && validStatement && x.Children >= 0 && x.Children <= ChildrenMax
 		repeated := slices.ContainsFunc(list, func(y Item) bool {
 			return x.Name == y.Name && x.Statement == y.Statement
 		})
@@ -67,7 +69,8 @@ func ReadList(o *pci.Object, member string) (list []Item) {
 	}
 
 	if len(Fit(list)) != len(list) {
-		o.Fault("data.%s must have distinct patterns, each with a name, a statement and at most %d children, and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
+		o.Fault("data.%s must have distinct patterns, each with a name, a statement and at most %d children, "+
+			"and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
 	}
 	return list
 }

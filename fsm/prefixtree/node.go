@@ -196,7 +196,9 @@ func (n *inner) decode(l *label, b []byte) error {
 		if !ok {
 			return fmt.Errorf("%w: malformed child %d", ErrCorrupt, side)
 		}
-		if child.label.len <= l.len || !l.isPrefixOf(&child.label.bits) || int(bitAt(&child.label.bits, l.len)) != side {
+
+		extendsLabel := child.label.len > l.len && l.isPrefixOf(&child.label.bits)
+		if !extendsLabel || int(bitAt(&child.label.bits, l.len)) != side {
 			return fmt.Errorf("%w: child %d does not belong below its node", ErrCorrupt, side)
 		}
 	}

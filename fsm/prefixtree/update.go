@@ -98,12 +98,16 @@ func applyInner(kv KV, at ref, old *inner, changes []*Change) (ref, error) {
 	if len(changes) == 0 {
 		return at, nil
 	}
+
+	// The changes are sorted, so the first or the last one shares the fewest bits with the node's label.
 	first := changes[0]
 	last := changes[len(changes)-1]
 	depth := min(sharedBits(&at.label.bits, &first.Key), sharedBits(&at.label.bits, &last.Key))
 	var now inner
 	var err error
-	if depth < at.label.len { // some change branches off above the node
+
+	// If a change branches off above the node, the node goes to one side of a new parent, and the other side is new.
+	if depth < at.label.len {
 		parts := split(changes, depth)
 		side := bitAt(&at.label.bits, depth)
 		if now[side], err = applyInner(kv, at, old, parts[side]); err != nil {
@@ -122,6 +126,8 @@ func applyInner(kv KV, at ref, old *inner, changes []*Change) (ref, error) {
 	if now == *old {
 		return at, nil
 	}
+
+	// An inner node needs two children. Otherwise the remaining child, if any, takes its place.
 	if !now[0].present || !now[1].present {
 		kv.Delete(nodeKey(&at.label))
 	}

@@ -135,6 +135,7 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 		return nil, refuse(pci.RejectStateMismatch, ReasonNotATip)
 	}
 
+	// By default, the new node replaces the tip and keeps its state.
 	state := tip.State
 	consumed := []Hash{tip.Hash}
 	switch st.Type {
@@ -164,6 +165,7 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	return s.advance(st.tip(state), consumed), nil
 }
 
+// checkStep checks that a step may lead from a state, through the states in Via, to its target.
 func checkStep(from State, st *Step) error {
 	for _, next := range st.Via {
 		if !next.Passable() || !StepAllowed(from, next) {

@@ -78,9 +78,13 @@ func (s State) Passable() bool {
 
 // Toward returns the first state on the shortest path of standard steps from s to another state, or false.
 func (s State) Toward(to State) (State, bool) {
-	first := map[State]State{} // on the way to each state that was reached
-	for queue := []State{s}; len(queue) > 0; queue = queue[1:] {
+	// This is a breadth-first search. For each state that it has reached, first has the first step on the way there.
+	first := map[State]State{}
+	queue := []State{s}
+	for len(queue) > 0 {
 		at := queue[0]
+		queue = queue[1:]
+
 		for _, next := range at.Successors() {
 			if _, reached := first[next]; reached {
 				continue

@@ -26,9 +26,10 @@ type Memory struct {
 	mu     sync.RWMutex
 	counts []uint64                  // guarded by mu; number of records of each series
 	tree   *btree.BTreeG[memoryItem] // guarded by mu; nil once closed
-	frozen *btree.BTreeG[memoryItem] // guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since
-	open   atomic.Int64              // number of open snapshots; increased only under mu
-	closed bool                      // guarded by mu
+	// frozen is guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since.
+	frozen *btree.BTreeG[memoryItem]
+	open   atomic.Int64 // number of open snapshots; increased only under mu
+	closed bool         // guarded by mu
 }
 
 // memoryItem is a record. Its slices must not change once it is in a tree.

@@ -3,7 +3,8 @@
 //
 // A store promises:
 //   - A Commit is atomic. Once it returns, every later read sees it.
-//   - After a crash, the store has the first n commits, for some n. It has everything that was committed before the last Sync.
+//   - After a crash, the store has the first n commits, for some n. It has everything that was committed before the
+//     last Sync.
 //   - A Snapshot and a Scan see the state at the moment when they began.
 //
 // A [Series] is a part of the key space to which records are only appended. A store refuses to change them, and may

@@ -78,6 +78,7 @@ func (t *Txn) add(w Write) {
 	case n > txnScanMax+1:
 		t.index.add(t.writes)
 	case n == txnScanMax+1:
+		// The writes have just become too many to scan, so index all of them.
 		t.index.reset()
 		for i := range t.writes {
 			t.index.add(t.writes[:i+1])
@@ -128,25 +129,27 @@ const txnKeepMin = 64
 // Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not
 // write in the range, nor return [ErrEnough].
 func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	var own []Write // the newest write of each key in the range
-	for at := t; at != nil; at = at.parent {
-		for _, w := range at.writes {
-			if bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
-				own = append(own, w)
-			}
-		}
-	}
+	own := t.writesBetween(lower, upper)
 
-	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
-	own = slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
-	upTo := func(key []byte) (replaced bool, err error) { // visits the own writes up to a key, or all for nil
-		for ; err == nil && len(own) > 0 && (key == nil || bytes.Compare(own[0].Key, key) <= 0); own = own[1:] {
-			replaced = bytes.Equal(own[0].Key, key)
-			if !own[0].Delete {
-				err = visit(own[0].Key, own[0].Value)
+	// upTo visits and consumes the own writes up to and including key, or all of them if key is nil. It reports
+	// whether one of them replaces the record with that key.
+	upTo := func(key []byte) (replaced bool, err error) {
+		for len(own) > 0 {
+			next := own[0]
+			if key != nil && bytes.Compare(next.Key, key) > 0 {
+				break
+			}
+
+			own = own[1:]
+			replaced = bytes.Equal(next.Key, key)
+			if next.Delete {
+				continue
+			}
+			if err := visit(next.Key, next.Value); err != nil {
+				return replaced, err
 			}
 		}
-		return replaced, err
+		return replaced, nil
 	}
 
 	err := base.Scan(lower, upper, func(key, value []byte) error {
@@ -159,4 +162,20 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 		_, err = upTo(nil)
 	}
 	return err
+}
+
+// writesBetween returns the newest write of each key in a range, from t and its parents, sorted by key.
+func (t *Txn) writesBetween(lower, upper []byte) []Write {
+	var own []Write
+	for at := t; at != nil; at = at.parent {
+		for _, w := range at.writes {
+			if bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
+				own = append(own, w)
+			}
+		}
+	}
+
+	// A child's writes come before its parent's, so the stable sort and Compact keep the newest write of each key.
+	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
+	return slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
 }

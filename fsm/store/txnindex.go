@@ -36,7 +36,10 @@ func (x *index) find(writes []Write, key []byte) int {
 		if s == 0 {
 			return -1
 		}
-		if place := int(s & slotPlaceMask); uint64(s)>>slotPlaceBits == h>>slotPlaceBits && bytes.Equal(writes[place-1].Key, key) {
+
+		place := int(s & slotPlaceMask)
+		sameHash := uint64(s)>>slotPlaceBits == h>>slotPlaceBits
+		if sameHash && bytes.Equal(writes[place-1].Key, key) {
 			return place - 1
 		}
 	}
@@ -52,7 +55,8 @@ func (x *index) add(writes []Write) {
 }
 
 func (x *index) put(key []byte, place int) {
-	h, mask := x.hash(key), uint64(len(x.slots)-1) // #nosec G115 -- there are some
+	h := x.hash(key)
+	mask := uint64(len(x.slots) - 1) // #nosec G115 -- there are some
 	at := h & mask
 	for x.slots[at] != 0 {
 		at = (at + 1) & mask

@@ -52,7 +52,9 @@ func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
 	}
 
 	if foreign != "" {
-		return fmt.Errorf("%w: it has no file %s but others, such as %s; name an empty directory or one that a store was made in", ErrFormat, formatFileName, foreign)
+		return fmt.Errorf(
+			"%w: it has no file %s but others, such as %s; name an empty directory or one that a store was made in",
+			ErrFormat, formatFileName, foreign)
 	}
 	return writeFormat(fs, dir, series)
 }
@@ -134,7 +136,9 @@ func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	if err == nil {
 		return lock, nil
 	}
-	if path := (*os.PathError)(nil); errors.As(err, &path) {
+
+	var pathErr *os.PathError
+	if errors.As(err, &pathErr) {
 		return nil, fmt.Errorf("locking: %w", err)
 	}
 	return nil, fmt.Errorf("%w, by another bizra process or by this one (%w)", ErrLocked, err)

@@ -32,7 +32,7 @@ func FuzzFormat(f *testing.F) {
 			t.Fatal(err)
 		}
 		if err := checkFormat(fs, "", series); (err == nil) != (string(text) == right) || err != nil && !errors.Is(err, ErrFormat) {
-			t.Fatalf("%q: %v", text, err)
+			t.Fatalf("checkFormat of %q returned %v, want nil for %q and else ErrFormat", text, err, right)
 		}
 	})
 }

@@ -39,6 +39,8 @@ func (f *freezingFS) settle(doing, path string, err error) error {
 
 func (f *freezingFS) frozen() bool { return f.health.err() != nil }
 
+// file wraps the result of opening a file for writing. If opening failed and the disk is frozen, Pebble gets a
+// lostFile.
 func (f *freezingFS) file(doing, path string, file vfs.File, err error) (vfs.File, error) {
 	if err := f.settle(doing, path, err); err != nil {
 		return nil, err

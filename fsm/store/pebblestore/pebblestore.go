@@ -170,11 +170,12 @@ type Store struct {
 	series   *allSeries
 	readOnly bool
 
-	counts     atomic.Pointer[[]uint64] // number of records of each series
-	appending  sync.Mutex               // held by Commit
-	unflushed  int64                    // guarded by appending; bytes appended since Commit last started a flush
-	flushed    <-chan struct{}          // guarded by appending; closed at the end of that flush; nil before the first one
-	flushTimer *time.Timer              // guarded by appending; starts the next flush; nil if there is nothing to flush
+	counts    atomic.Pointer[[]uint64] // number of records of each series
+	appending sync.Mutex               // held by Commit
+	unflushed int64                    // guarded by appending; bytes appended since Commit last started a flush
+	// flushed is guarded by appending; closed at the end of that flush; nil before the first one.
+	flushed    <-chan struct{}
+	flushTimer *time.Timer // guarded by appending; starts the next flush; nil if there is nothing to flush
 
 	// Calls that use db hold mu for reading. Close holds it for writing.
 	mu     sync.RWMutex
@@ -192,7 +193,8 @@ func Open(dir string, opts Options) (*Store, error) {
 		return nil, fmt.Errorf("opening store %s: %w", dir, err)
 	}
 
-	dir = opts.FS.PathDir(opts.FS.PathJoin(dir, "x")) // clean
+	// This cleans the path, because freezingFS compares it with the directories of files.
+	dir = opts.FS.PathDir(opts.FS.PathJoin(dir, "x"))
 	if !opts.ReadOnly {
 		if err := makeDir(opts.FS, dir); err != nil {
 			return nil, fmt.Errorf("opening store %s: %w", dir, err)
@@ -214,6 +216,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		readOnly: opts.ReadOnly,
 	}
 
+	// The series are synced before Pebble writes a table, so that Pebble never counts records that the files lack.
 	fs.beforeCreate = s.series.sync
 	if opts.test.withoutSync {
 		fs.beforeCreate = func() error { return nil }

@@ -31,7 +31,10 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 // appendRecord appends a value and its checksum, which is the form of a record in a file.
 func appendRecord(b, value []byte) []byte {
 	b = append(b, value...)
-	return binary.BigEndian.AppendUint32(b, checksum(b[len(b)-len(value):])) // of the copy, so that value can stay on the stack
+
+	// The checksum reads the copy, so that value can stay on the stack.
+	copied := b[len(b)-len(value):]
+	return binary.BigEndian.AppendUint32(b, checksum(copied))
 }
 
 // segments is an append-only file in segments of a fixed size. A full segment never changes, so a checkpoint can share
@@ -136,7 +139,8 @@ func (s *segments) record(r reader, b []byte, offset, n int64) ([]byte, error) {
 	end := len(b) - checksumBytes
 	if binary.BigEndian.Uint32(b[end:]) != checksum(b[from:end]) {
 		last := offset + n - 1
-		return nil, s.health.damaged("what %s has from byte %d on, up to byte %d of %s, has changed", s.name(offset/s.size), offset%s.size, last%s.size, s.name(last/s.size))
+		return nil, s.health.damaged("what %s has from byte %d on, up to byte %d of %s, has changed",
+			s.name(offset/s.size), offset%s.size, last%s.size, s.name(last/s.size))
 	}
 	return b[:end], nil
 }
@@ -163,6 +167,8 @@ func (s *segments) readSegment(b []byte, number, at int64) error {
 		if err := s.open(number); err != nil {
 			return err
 		}
+
+		// Look the file up again, because another reader may have closed it while the mutex was free.
 		return s.readSegment(b, number, at)
 	}
 
@@ -228,7 +234,8 @@ func (s *segments) start(length int64) error {
 
 // checkpoint copies the file into dir. It shares segments that were full at length, and copies the others.
 func (s *segments) checkpoint(dir string, length int64) error {
-	for number, now := int64(0), s.length.Load(); number*s.size < now; number++ {
+	now := s.length.Load()
+	for number := int64(0); number*s.size < now; number++ {
 		from := s.name(number)
 		to := s.fs.PathJoin(dir, s.fs.PathBase(from))
 		var err error
@@ -272,6 +279,7 @@ type ahead struct {
 
 func (a *ahead) readAt(b []byte, offset int64) error {
 	end := a.start + int64(len(a.piece))
+	// After a jump, the read-ahead starts from nothing again.
 	if offset < a.start || offset > end {
 		a.next = 0
 	}

@@ -64,7 +64,8 @@ func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segment
 			index := file("index")
 			s.index = &index
 		}
-		a.each, a.sorted = append(a.each, s), append(a.sorted, len(a.each))
+		a.sorted = append(a.sorted, len(a.each))
+		a.each = append(a.each, s)
 	}
 
 	slices.SortFunc(a.sorted, func(i, j int) int { return int(list[i].Prefix) - int(list[j].Prefix) })
@@ -101,11 +102,13 @@ func (s *series) locate(from source, n uint64) (offset, length int64, err error)
 		return 0, 0, err
 	}
 
-	start, length := binary.BigEndian.Uint64(entry), int64(binary.BigEndian.Uint32(entry[8:]))
+	start := binary.BigEndian.Uint64(entry)
+	length = int64(binary.BigEndian.Uint32(entry[8:]))
 
 	// The file may come from another voter, which can forge checksums.
 	if start > math.MaxInt64/2 || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
-		return 0, 0, s.health.damaged("the index of series %q has %d bytes at %d for record %d", s.Prefix, length, start, n)
+		return 0, 0, s.health.damaged("the index of series %q has %d bytes at %d for record %d",
+			s.Prefix, length, start, n)
 	}
 	return int64(start), length, nil
 }
@@ -131,8 +134,10 @@ func (a *allSeries) get(at int, key []byte, counts []uint64) ([]byte, error) {
 func (s *series) add(value []byte) {
 	if s.index != nil {
 		var entry [indexEntryBytes]byte
-		binary.BigEndian.PutUint64(entry[:], uint64(s.values.length.Load())+uint64(len(s.pendingValues))) //nolint:gosec // a length
-		binary.BigEndian.PutUint32(entry[8:], uint32(len(value)+checksumBytes))                           //nolint:gosec // at most store.ValueBytesMax
+		offset := uint64(s.values.length.Load()) + uint64(len(s.pendingValues)) //nolint:gosec // a length
+		binary.BigEndian.PutUint64(entry[:], offset)
+		length := uint32(len(value) + checksumBytes) //nolint:gosec // at most store.ValueBytesMax
+		binary.BigEndian.PutUint32(entry[8:], length)
 		s.pendingIndex = appendRecord(s.pendingIndex, entry[:])
 	}
 	s.pendingValues = appendRecord(s.pendingValues, value)
@@ -144,7 +149,8 @@ func (s *series) flush() error {
 	if err == nil && s.index != nil {
 		err = s.index.append(s.pendingIndex)
 	}
-	s.pendingValues, s.pendingIndex = emptied(s.pendingValues), emptied(s.pendingIndex)
+	s.pendingValues = emptied(s.pendingValues)
+	s.pendingIndex = emptied(s.pendingIndex)
 	return err
 }
 
@@ -284,8 +290,9 @@ func (a *allSeries) decodeCounts(b []byte) ([]uint64, error) {
 // one byte.
 func validateSeries(list []store.Series) error {
 	for i, s := range list {
+		repeated := slices.ContainsFunc(list[:i], func(o store.Series) bool { return o.Prefix == s.Prefix })
 		switch {
-		case s.Prefix == math.MaxUint8 || slices.ContainsFunc(list[:i], func(o store.Series) bool { return o.Prefix == s.Prefix }):
+		case s.Prefix == math.MaxUint8 || repeated:
 			return fmt.Errorf("option Series: prefix %d must be there once and be below 255", s.Prefix)
 		case s.ValueBytes < 0 || s.ValueBytes > store.ValueBytesMax:
 			return fmt.Errorf("option Series: values of %d bytes, at most %d", s.ValueBytes, store.ValueBytesMax)

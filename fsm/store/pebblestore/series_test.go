@@ -122,7 +122,7 @@ func TestReadOnlyAfterCrash(t *testing.T) {
 
 	o := options(errorfs.Wrap(fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 0))}), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose && op.Kind != errorfs.OpLock {
-			t.Errorf("%v %s", op.Kind, op.Path)
+			t.Errorf("a read-only store did %v on %s, want no write", op.Kind, op.Path)
 		}
 		return nil
 	})))

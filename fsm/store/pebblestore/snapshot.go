@@ -55,13 +55,18 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	}
 
 	counts, err := s.counts()
-	if err != nil || upper != nil && bytes.Compare(lower, upper) >= 0 {
+	isEmptyRange := upper != nil && bytes.Compare(lower, upper) >= 0
+	if err != nil || isEmptyRange {
 		s.mu.RUnlock()
 		return err
 	}
 
-	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: append([]byte(nil), lower...), UpperBound: upper}) // an empty bound must be nil
-	s.store.open.Add(1)                                                                                          // instead of the mutex, which visit may need
+	// Pebble needs nil for an empty lower bound, and this copy of an empty slice is nil.
+	lowerBound := append([]byte(nil), lower...)
+	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: lowerBound, UpperBound: upper})
+
+	// visit may need the mutex. So the scan releases it, and keeps the store open by this count instead.
+	s.store.open.Add(1)
 	defer s.store.open.Add(-1)
 	s.mu.RUnlock()
 	if err != nil {
@@ -80,7 +85,9 @@ func (a *allSeries) merge(
 	it *pebble.Iterator, counts []uint64, lower, upper []byte, visit func(key, value []byte) error,
 ) error {
 	it.First()
-	inPebble := func(before int) error { // visits the records whose first byte is less
+
+	// inPebble visits Pebble's next records, as long as the first byte of their key is less than before.
+	inPebble := func(before int) error {
 		for ; it.Valid() && int(it.Key()[0]) < before; it.Next() {
 			if store.FindSeries(a.list, it.Key()) >= 0 {
 				continue // see countsKey

@@ -30,12 +30,12 @@ type modelSnapshot struct {
 	state map[string]string
 }
 
-func runModel(t *testing.T, b Backend) {
+func runModel(t *testing.T, backend Backend) {
 	reopened := 0
 	rapid.Check(t, func(t *rapid.T) {
 		m := &model{
-			backend:  b,
-			store:    must(b.Open())(t),
+			backend:  backend,
+			store:    must(backend.Open())(t),
 			state:    map[string]string{},
 			counts:   make([]uint64, len(Series())),
 			reopened: &reopened,
@@ -59,7 +59,7 @@ func runModel(t *testing.T, b Backend) {
 		noError(t, m.store.Close())
 	})
 
-	if b.Reopen != nil && reopened == 0 {
+	if backend.Reopen != nil && reopened == 0 {
 		t.Fatalf("no run reopened its store")
 	}
 }
@@ -86,7 +86,8 @@ func drawValue(t *rapid.T) string {
 // drawAppend draws the next record of a series.
 func (m *model) drawAppend(t *rapid.T) (at int, w store.Write) {
 	at = rapid.IntRange(0, len(Series())-1).Draw(t, "series")
-	series, value := Series()[at], drawValue(t)
+	series := Series()[at]
+	value := drawValue(t)
 	if series.ValueBytes > 0 {
 		value = fmt.Sprintf("%0*d", series.ValueBytes, m.counts[at])
 	}
@@ -125,7 +126,8 @@ func (m *model) refuse(t *rapid.T) {
 	wrong := rapid.SampledFrom([]store.Write{
 		good, del(string(good.Key)), set(string(Series()[at].AppendKey(nil, m.counts[at]+2)), string(good.Value)),
 	})
-	isError(t, m.store.Commit([]store.Write{set(drawKey(t, "key"), "refused"), good, wrong.Draw(t, "wrong")}), store.ErrNotAppended)
+	writes := []store.Write{set(drawKey(t, "key"), "refused"), good, wrong.Draw(t, "wrong")}
+	isError(t, m.store.Commit(writes), store.ErrNotAppended)
 }
 
 func (m *model) get(t *rapid.T) {

@@ -138,7 +138,10 @@ func testValues(t *testing.T, _ Backend, st store.Store) {
 	key := []byte("a")
 	value := []byte("one")
 	noError(t, st.Commit([]store.Write{{Key: key, Value: value}, set("empty", "")}))
-	key[0], value[0] = 'x', 'x' // the slices are ours again
+
+	// After Commit, the slices are the caller's again.
+	key[0] = 'x'
+	value[0] = 'x'
 	wantAll(t, st, map[string]string{"a": "one", "empty": ""})
 
 	got := must(st.Get([]byte("a")))(t)
@@ -161,7 +164,8 @@ func testCommitIsWhole(t *testing.T, _ Backend, st store.Store) {
 }
 
 func testSeriesOnlyGrow(t *testing.T, _ Backend, st store.Store) {
-	letters, threes := Series()[0], Series()[1]
+	letters := Series()[0]
+	threes := Series()[1]
 	record := func(s store.Series, n uint64, value string) store.Write {
 		return set(string(s.AppendKey(nil, n)), value)
 	}
@@ -251,7 +255,8 @@ func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 
 func testScanEnds(t *testing.T, _ Backend, st store.Store) {
 	noError(t, st.Commit([]store.Write{set("A", ""), set(string(Series()[0].AppendKey(nil, 0)), ""), set("a", "")}))
-	for end, want := range map[error]error{store.ErrEnough: nil, store.ErrTooLarge: store.ErrTooLarge} { //detlint:allow any order
+	results := map[error]error{store.ErrEnough: nil, store.ErrTooLarge: store.ErrTooLarge}
+	for end, want := range results { //detlint:allow any order
 		for last := range 3 {
 			visited := 0
 			isError(t, st.Scan(nil, nil, func(_, _ []byte) error {
@@ -299,7 +304,7 @@ func testSnapshot(t *testing.T, _ Backend, st store.Store) {
 	wantAll(t, st, now)
 }
 
-func testCheckpoint(t *testing.T, b Backend, st store.Store) {
+func testCheckpoint(t *testing.T, backend Backend, st store.Store) {
 	want := map[string]string{}
 	var writes []store.Write
 	for i := range 3000 { // enough for several files where there are files
@@ -309,13 +314,13 @@ func testCheckpoint(t *testing.T, b Backend, st store.Store) {
 		writes = append(writes, set(key, value))
 	}
 	noError(t, st.Commit(writes))
-	dir := b.NewDir()
+	dir := backend.NewDir()
 	noError(t, st.Checkpoint(dir))
 	if err := st.Checkpoint(dir); err == nil {
 		t.Fatalf("a second checkpoint into the same directory went through")
 	}
 	noError(t, st.Commit([]store.Write{set("later", "1"), del("key-0000")}))
-	copied := must(b.OpenCheckpoint(dir))(t)
+	copied := must(backend.OpenCheckpoint(dir))(t)
 	wantAll(t, copied, want)
 	noError(t, copied.Commit([]store.Write{set("other", "1")}))
 	if _, err := st.Get([]byte("other")); !errors.Is(err, store.ErrNotFound) {
@@ -323,11 +328,11 @@ func testCheckpoint(t *testing.T, b Backend, st store.Store) {
 	}
 	noError(t, copied.Close())
 
-	empty := must(b.Open())(t)
-	dir = b.NewDir()
+	empty := must(backend.Open())(t)
+	dir = backend.NewDir()
 	noError(t, empty.Checkpoint(dir))
 	noError(t, empty.Close())
-	copied = must(b.OpenCheckpoint(dir))(t)
+	copied = must(backend.OpenCheckpoint(dir))(t)
 	wantAll(t, copied, map[string]string{})
 	noError(t, copied.Close())
 }
