@@ -70,15 +70,15 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 		check.Eventually(t, check.Patience, "the status says "+why, func() bool {
 			return strings.Contains(status().Attestation.Unsigned, why)
 		})
-		if a := status().Attestation; a.Certified >= committed {
-			t.Errorf("%d entries are certified without a signature", a.Certified)
+		if a := status().Attestation; a.Attested >= committed {
+			t.Errorf("%d entries are attested without a signature", a.Attested)
 		}
 	}
 	certified := func() {
 		t.Helper()
 		check.Eventually(t, check.Patience, "a certificate", func() bool {
 			a := status().Attestation
-			return a.Certified >= committed && a.Unsigned == ""
+			return a.Attested >= committed && a.Unsigned == ""
 		})
 	}
 

@@ -92,7 +92,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 			}
 			return err
 		})
-		eventually(b, fmt.Sprintf("entry %d of %s to be certified", receipt.Index, region), func() error {
+		eventually(b, fmt.Sprintf("entry %d of %s to be attested", receipt.Index, region), func() error {
 			mu.Lock()
 			defer mu.Unlock()
 			if certified[region] <= receipt.Index {
@@ -127,7 +127,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	defer mu.Unlock()
 
 	if len(took) == 0 {
-		b.Fatal("nothing was certified")
+		b.Fatal("nothing was attested")
 	}
 
 	slices.Sort(took)

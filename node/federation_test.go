@@ -67,8 +67,8 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	}
 
 	size := a.ledgerSize()
-	s := until("a is certified", a, func(s *client.Status) bool {
-		return s.Attestation.Certified >= size && len(s.Regions) == 1 && s.Regions[0].Certified > 0 && s.Regions[0].Connected == 1
+	s := until("a is attested", a, func(s *client.Status) bool {
+		return s.Attestation.Attested >= size && len(s.Regions) == 1 && s.Regions[0].Attested > 0 && s.Regions[0].Connected == 1
 	})
 	if at := s.Attestation; at.Needed != 1 || at.Time == 0 || at.Evidence || len(at.Missing) != 0 || s.Local == nil || s.Local.Local || s.Local.Since == "" {
 		t.Errorf("%+v, %+v", at, s.Local)
@@ -78,14 +78,14 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	}
 
 	s = until("b knows it", b, func(s *client.Status) bool {
-		return len(s.Regions) == 1 && s.Regions[0].Certified >= size
+		return len(s.Regions) == 1 && s.Regions[0].Attested >= size
 	})
 	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
 		t.Errorf("%+v", r)
 	}
 
 	o, err := backend{a}.Outlook(t.Context())
-	if err != nil || len(o.Certified) != 2 || o.Certified[0].Region != "a" || o.Certified[0].Size < size || o.Certified[1].Region != "b" || o.Local.Local || len(o.Alarms) != 0 {
+	if err != nil || len(o.Attested) != 2 || o.Attested[0].Region != "a" || o.Attested[0].Size < size || o.Attested[1].Region != "b" || o.Local.Local || len(o.Alarms) != 0 {
 		t.Errorf("%+v, %v", o, err)
 	}
 
@@ -97,7 +97,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	a.workers.Go(func() { a.status.KeepHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
 	check.Eventually(t, check.Patience, "both certificates have the other region as cosigner, and there are latencies", func() bool {
 		n := a.status.Network(false)
-		return slices.Equal(n.Regions[0].Cosigners, []string{"b"}) && slices.Equal(n.Regions[1].Cosigners, []string{"a"}) && n.Regions[0].Certified >= size &&
+		return slices.Equal(n.Regions[0].Cosigners, []string{"b"}) && slices.Equal(n.Regions[1].Cosigners, []string{"a"}) && n.Regions[0].Attested >= size &&
 			n.Commit.P99Millis > 0 && n.Certificate.P99Millis > 0 && n.Samples[len(n.Samples)-1].Signing == 2
 	})
 

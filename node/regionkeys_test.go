@@ -99,9 +99,9 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 	agent.Follow(next)
 	work(n, 1)
-	check.Eventually(t, check.Patience, "certified", func() bool {
+	check.Eventually(t, check.Patience, "attested", func() bool {
 		s, err := n.Status()
-		return err == nil && s.Attestation.Certified >= s.Ledger.Size
+		return err == nil && s.Attestation.Attested >= s.Ledger.Size
 	})
 	size := n.ledgerSize()
 	if err := n.Close(); err != nil {
@@ -120,7 +120,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 		n = start()
 		check.Within(check.Patience, func() bool {
 			s, err := n.Status()
-			return n.Failure() != nil || n.NotReady() == "" && err == nil && s.Ledger.Size >= size && s.Attestation.Certified >= size
+			return n.Failure() != nil || n.NotReady() == "" && err == nil && s.Ledger.Size >= size && s.Attestation.Attested >= size
 		})
 		failed := n.Failure()
 		_ = n.Close()

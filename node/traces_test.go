@@ -24,9 +24,9 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 		certified int64
 		steps     int
 	}{
-		"no entry":                   {[]submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}, 9, 0},
-		"one of two is certified":    {[]submit.Decided{entry(4), entry(5)}, 5, 0},
-		"both of them are certified": {[]submit.Decided{entry(4), entry(5)}, 6, 2},
+		"no entry":                  {[]submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}, 9, 0},
+		"one of two is attested":    {[]submit.Decided{entry(4), entry(5)}, 5, 0},
+		"both of them are attested": {[]submit.Decided{entry(4), entry(5)}, 6, 2},
 	} {
 		spans := trace.NewRecorder()
 		n := &Node{tracker: trace.NewTracker(spans)}

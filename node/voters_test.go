@@ -73,7 +73,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	n := startNode(t, dir)
 	awaitReady(t, n)
 	if !told(n) {
-		t.Fatal("nothing is certified: the test does not test")
+		t.Fatal("nothing is attested: the test does not test")
 	}
 
 	size := n.certifiedSize()

@@ -92,7 +92,7 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 		}
 
 		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
-			a, err := region.Calls("").List(t.Context(), client.ActivityQuery{Decision: client.CallStopped})
+			a, err := region.Calls("").List(t.Context(), client.ActivityQuery{Decision: client.CallDenied})
 			return err == nil && len(a.Calls) == n
 		})
 		if err := s.Close(); err != nil {

@@ -80,7 +80,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"a certified ledger that does not re-execute", InvariantReexecution, "re-execution refuses",
+			"an attested ledger that does not re-execute", InvariantReexecution, "re-execution refuses",
 			func(t *testing.T, w *World, _ *fsm.Seal) {
 				w.cfg.rules = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
 				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
@@ -199,7 +199,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			}
 		}},
 		{
-			"a valid proof that is refused", InvariantValid, "the gate ihsan of a refused a valid proof",
+			"a valid proof that is denied", InvariantValid, "the gate ihsan of a denied a valid proof",
 			func(t *testing.T, w *World, _ *fsm.Seal) {
 				w.openAs(t, &proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
@@ -217,14 +217,14 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must refuse",
+			"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must deny",
 			func(t *testing.T, w *World, _ *fsm.Seal) {
 				w.openAs(t, &proof{gate: "snr"})
 			},
 		},
 		{
-			"a bad proof that another gate refuses", InvariantBad,
-			"the gate ihsan of a refused a proof that only the gate snr",
+			"a bad proof that another gate denies", InvariantBad,
+			"the gate ihsan of a denied a proof that only the gate snr",
 			func(t *testing.T, w *World, _ *fsm.Seal) {
 				w.openAs(t, &proof{gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},

@@ -175,7 +175,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 			t.Fatal("the region did not seal its other ledger")
 		}
 		if w.Auditor.Certified("d") != before {
-			t.Fatal("a rewritten ledger was certified")
+			t.Fatal("a rewritten ledger was attested")
 		}
 
 		w.within(t, time.Minute, "every voter to refuse the new ledger and keep the old copy", func() bool {
@@ -213,7 +213,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 		w.submit(t, "d", 1)
 		w.quiet(t, 30*time.Second)
 		if w.Auditor.Certified("d") != before {
-			t.Fatal("an entry that the gates refuse was certified as accepted")
+			t.Fatal("an entry that the gates refuse was attested as accepted")
 		}
 		w.othersGoOn(t)
 	})
@@ -271,7 +271,7 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 		lied(t, d)
 		w.quiet(t, 20*time.Second)
 		if w.Auditor.Certified("d") != before {
-			t.Fatal("a ledger whose time goes back was certified")
+			t.Fatal("a ledger whose time goes back was attested")
 		}
 		w.othersGoOn(t)
 	})
@@ -312,7 +312,7 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 		lied(t, f)
 		lied(t, g)
 		if got := w.Auditor.Certified("f"); got == false1.Size || got < before {
-			t.Fatalf("certified: %d entries", got)
+			t.Fatalf("attested: %d entries", got)
 		}
 		w.othersGoOn(t)
 	})

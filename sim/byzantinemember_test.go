@@ -162,7 +162,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		member := w.Nodes("a")[3]
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 5))
-		w.within(t, 10*time.Second, "the member to have it certified", func() bool {
+		w.within(t, 10*time.Second, "the member to have it attested", func() bool {
 			certified := int64(0)
 			err := member.read(func(v *fsm.View) (err error) {
 				certified, err = v.CertifiedSize()

@@ -17,7 +17,7 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 			}
 			for _, r := range st.Regions {
 				if r.Region == region {
-					return r.Certified
+					return r.Attested
 				}
 			}
 			return 0
@@ -63,7 +63,7 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, r := range st.Regions {
-					if r.Region == "b" && r.Certified != w.Auditor.Certified("b") {
+					if r.Region == "b" && r.Attested != w.Auditor.Certified("b") {
 						return false
 					}
 				}

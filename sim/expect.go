@@ -64,7 +64,7 @@ func (r *run) checkStall() {
 	since := r.world.Auditor.age() - r.world.Auditor.contradiction.newest()
 	p := r.work.counts()
 	if waiting := p.Committed - p.Attested; since > stallTime && waiting > 0 {
-		r.finding("stalled as expected: nothing was certified for %v while %d of %d proofs waited",
+		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs waited",
 			since, waiting, p.Committed)
 	}
 }

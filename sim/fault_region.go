@@ -27,8 +27,8 @@ func regionFaults() map[string]kind {
 		},
 		"rewrite": {what: "a region starts its ledger again", did: "rewrote history", begin: lieEach(rewrite)},
 		"bad-entry": {
-			what:  "a region presents a refused entry as accepted",
-			did:   "presented a refused entry as accepted",
+			what:  "a region presents a denied entry as accepted",
+			did:   "presented a denied entry as accepted",
 			begin: lieEach(badEntry),
 		},
 		"silent": {
@@ -45,7 +45,7 @@ func regionFaults() map[string]kind {
 		"replay":    {what: "a region repeats old messages", did: "repeated old messages", begin: lieEach(replay)},
 		"collude": {
 			what:  "as many regions as two quorums share run their ledgers twice",
-			did:   "colluded to certify two histories",
+			did:   "colluded to attest two histories",
 			begin: collude,
 		},
 	}
@@ -164,7 +164,7 @@ func rewrite(w *World, x *ByzantineRegion) error {
 		return err
 	}
 	if _, err := w.Submit(context.Background(), n); err != nil {
-		w.Auditor.Note("%s: the new ledger refused a proof: %v", x.Region, err)
+		w.Auditor.Note("%s: the new ledger denied a proof: %v", x.Region, err)
 	}
 
 	x.lies.Add(1)
@@ -184,7 +184,7 @@ func badEntry(w *World, x *ByzantineRegion) error {
 
 	o, err := w.open(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
 	if err == nil && (o.Reject != nil || !o.Receipt.HasEntry || o.Receipt.Code != pci.RejectIhsanBelowMin) {
-		err = fmt.Errorf("the gates did not refuse a proof with a low score: %+v", o)
+		err = fmt.Errorf("the gates did not deny a proof with a low score: %+v", o)
 	}
 	return err
 }

@@ -16,13 +16,13 @@ const (
 	InvariantSurvival      = "committed proofs survive"
 	InvariantStates        = "equal states at equal index"
 	InvariantContradiction = "no contradicting certificates"
-	InvariantReexecution   = "nothing certified that re-execution refuses"
+	InvariantReexecution   = "nothing attested that re-execution refuses"
 	InvariantBundles       = "bundles verify with the document alone"
 	InvariantSessions      = "a session's history is one line per head"
 	InvariantBounds        = "memory and queues bounded"
 	InvariantProgress      = "progress once healed"
 	InvariantValid         = "valid proofs pass every gate"
-	InvariantBad           = "each bad proof is refused by its own gate"
+	InvariantBad           = "each bad proof is denied by its own gate"
 
 	// If a region has a market.
 	InvariantGini    = "Gini within its limit after each epoch"

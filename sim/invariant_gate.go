@@ -19,7 +19,7 @@ func (a *Auditor) decided(region string, sent *proof, outcome *submit.Decided) {
 		a.valid.checks.Add(1)
 		switch {
 		case by != "":
-			a.valid.violated("the gate %s of %s refused a valid proof: %w", by, region, refusal(*outcome, nil))
+			a.valid.violated("the gate %s of %s denied a valid proof: %w", by, region, refusal(*outcome, nil))
 		case sent.purpose.transition() && (r.Fate == nil || !r.Fate.Passed):
 			a.valid.violated("entry %d of %s is an accepted transition that has not passed FATE", r.Index, region)
 		case r.Head != "" && r.Head != hex.EncodeToString(sent.digest[:]):
@@ -33,9 +33,9 @@ func (a *Auditor) decided(region string, sent *proof, outcome *submit.Decided) {
 	switch by {
 	case sent.gate:
 	case "":
-		a.bad.violated("%s accepted as entry %d a proof that the gate %s must refuse", region, r.Index, sent.gate)
+		a.bad.violated("%s accepted as entry %d a proof that the gate %s must deny", region, r.Index, sent.gate)
 	default:
-		a.bad.violated("the gate %s of %s refused a proof that only the gate %s must refuse: %w",
+		a.bad.violated("the gate %s of %s denied a proof that only the gate %s must deny: %w",
 			by, region, sent.gate, refusal(*outcome, nil))
 	}
 }

@@ -69,7 +69,7 @@ func (r *reexecution) auditRegion(region string) error {
 		return r.execute(replica, v, region, newest)
 	})
 	if err == nil && up > 0 && !found {
-		r.violated("%d entries of %s are certified, but no running node holds them", newest, region)
+		r.violated("%d entries of %s are attested, but no running node holds them", newest, region)
 	}
 	return err
 }
@@ -118,7 +118,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 			return err
 		}
 		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(s)); err != nil {
-			r.violated("%d entries of %s are certified, but re-execution refuses them: %w", to, region, err)
+			r.violated("%d entries of %s are attested, but re-execution refuses them: %w", to, region, err)
 			return nil
 		}
 

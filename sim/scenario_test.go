@@ -97,17 +97,17 @@ func checkCounts(t *testing.T, rep *report.Report) {
 
 	for i, p := range []report.Proofs{rep.Proofs, rep.ByzantineProofs} {
 		end := []report.Stages{last.Stages, last.Byzantine}[i]
-		if p.Submitted != p.Committed+p.Refused+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
+		if p.Submitted != p.Committed+p.Denied+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
 			t.Errorf("the counts are %+v, and the timeline ends at %+v", p, end)
 		}
 	}
 
 	refused := 0
-	for _, n := range rep.RefusedByGate {
+	for _, n := range rep.DeniedByGate {
 		refused += n
 	}
 
-	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[3].Count != p.Attested || refused != p.Refused || p.Ignored != 0 {
+	if p := rep.Proofs; rep.Timings[0].Count != p.Committed || rep.Timings[3].Count != p.Attested || refused != p.Denied || p.Ignored != 0 {
 		t.Errorf("the counts are %+v, but the gates refused %d, and the timings are %+v", p, refused, rep.Timings)
 	}
 }

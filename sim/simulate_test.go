@@ -25,7 +25,7 @@ func TestSimulate(t *testing.T) {
 		t.Errorf("%d nodes, %d regions, %d voters, %d routers, %d certificates",
 			rep.Nodes, rep.Regions, rep.Voters, rep.Routers, rep.Certificates)
 	}
-	if p := rep.Proofs; p.Submitted < 38 || p.Committed+p.Bad != p.Submitted || p.Refused != p.Bad || p.Attested != p.Committed {
+	if p := rep.Proofs; p.Submitted < 38 || p.Committed+p.Bad != p.Submitted || p.Denied != p.Bad || p.Attested != p.Committed {
 		t.Errorf("proofs: %+v", p)
 	}
 	if rep.PropagationMS.P50 <= 0 || rep.LimitMS <= 0 || rep.WallSeconds <= 0 || rep.PeakRSSBytes <= 0 || rep.CPUSeconds <= 0 || rep.GoroutinesMax < 18 {

@@ -135,7 +135,7 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 					st, _ := w.Leader("b").Running().Status()
 					t.Errorf("no certificate after %v; b says: %+v", limit, st.Regions[0])
 				} else {
-					t.Logf("certified after %v", time.Since(began))
+					t.Logf("attested after %v", time.Since(began))
 				}
 
 				if err := thief.Stop(); err != nil {

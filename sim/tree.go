@@ -393,12 +393,12 @@ func (t *tree) sum() *report.Report {
 		Machine:        first.Machine,
 		Settings:       first.Settings,
 		VirtualSeconds: t.lasted.Seconds(),
-		RefusedByGate:  map[string]int{},
+		DeniedByGate:   map[string]int{},
 		Tree:           &report.Tree{Replayed: len(t.shares), Fork: t.fork},
 	}
 
 	for _, g := range gates() {
-		rep.RefusedByGate[g.name] = 0
+		rep.DeniedByGate[g.name] = 0
 	}
 
 	for _, i := range first.Invariants {

@@ -82,7 +82,7 @@ func refusal(o submit.Decided, err error) error {
 	case o.Reject != nil:
 		return o.Reject
 	case !o.Receipt.Accepted():
-		return fmt.Errorf("refused: %v: %s", o.Receipt.Code, o.Receipt.Message())
+		return fmt.Errorf("denied: %v: %s", o.Receipt.Code, o.Receipt.Message())
 	}
 	return nil
 }

@@ -239,7 +239,7 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 	}
 
 	if by != "" {
-		t.proofs.Refused++
+		t.proofs.Denied++
 		t.refused[by]++
 		return
 	}
@@ -306,7 +306,7 @@ func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 		certified := k.world.Auditor.Certified(c.region)
 		p.Submitted += len(t.sentAt)
 		p.Bad += t.proofs.Bad
-		p.Refused += t.proofs.Refused
+		p.Denied += t.proofs.Denied
 		p.Failed += t.proofs.Failed
 		p.Ignored += t.proofs.Ignored
 		for i := range t.acked {
@@ -324,9 +324,9 @@ func (k *work) sum(groups []*agentGroup) (p report.Proofs) {
 func (k *work) addTo(rep *report.Report) {
 	rep.Proofs = k.counts()
 	rep.ByzantineProofs = k.sum(k.agentGroupsOf(true))
-	rep.RefusedByGate = map[string]int{}
+	rep.DeniedByGate = map[string]int{}
 	for _, g := range gates() {
-		rep.RefusedByGate[g.name] = 0
+		rep.DeniedByGate[g.name] = 0
 	}
 
 	passed := 0
@@ -334,7 +334,7 @@ func (k *work) addTo(rep *report.Report) {
 		rep.FateJudged += c.tally.judged
 		passed += c.tally.passed
 		for gate, n := range c.tally.refused {
-			rep.RefusedByGate[gate] += n
+			rep.DeniedByGate[gate] += n
 		}
 	}
 

@@ -41,16 +41,16 @@ func TestWorkload(t *testing.T) {
 	}
 
 	p := rep.Proofs
-	if p.Submitted < proofs || p.Bad != bad || p.Refused != bad || p.Attested != p.Submitted-bad {
-		t.Errorf("want %d proofs, of which %d are bad and refused and the others attested: %+v", proofs, bad, p)
+	if p.Submitted < proofs || p.Bad != bad || p.Denied != bad || p.Attested != p.Submitted-bad {
+		t.Errorf("want %d proofs, of which %d are bad and denied and the others attested: %+v", proofs, bad, p)
 	}
 	if p.Transitions < proofs*7/10 || p.Sessions < proofs/20 || p.Licensed < p.Sessions || p.Trades < proofs/20 {
 		t.Errorf("too few transitions, whole sessions, licenses or trades: %+v", p)
 	}
 
 	for _, g := range gates() {
-		if n := rep.RefusedByGate[g.name]; n != bad/len(gates()) {
-			t.Errorf("the gate %s refused %d proofs, want %d", g.name, n, bad/len(gates()))
+		if n := rep.DeniedByGate[g.name]; n != bad/len(gates()) {
+			t.Errorf("the gate %s denied %d proofs, want %d", g.name, n, bad/len(gates()))
 		}
 	}
 
@@ -79,15 +79,15 @@ func TestWrongGatesAreFound(t *testing.T) {
 	}{
 		"no rules": {
 			func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad,
-			"a proof that the gate rules must refuse",
+			"a proof that the gate rules must deny",
 		},
 		"no least SNR": {
 			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
-			"the gate fate of a refused a proof that only the gate snr must refuse",
+			"the gate fate of a denied a proof that only the gate snr must deny",
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
 			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 3, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
-		}, InvariantValid, "the gate rules of a refused a valid proof"},
+		}, InvariantValid, "the gate rules of a denied a valid proof"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := twoRegions(300)

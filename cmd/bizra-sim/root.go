@@ -71,7 +71,7 @@ arguments. Ctrl-C stops the run and prints what there is. Press it again to exit
   bizra-sim --nodes 400 --verbose              # takes seconds, and prints all figures
   bizra-sim --scenario turns                   # 100 regions without faults; takes minutes
   bizra-sim --nodes 1000 --runs 5              # shows how much the figures vary
-  bizra-sim --nodes 400 --json | jq '{refused_by_gate, fate_pass_rate, gini, propagation_ms}'
+  bizra-sim --nodes 400 --json | jq '{denied_by_gate, fate_pass_rate, gini, propagation_ms}'
   bizra-sim --nodes 400 --seed 7 --html spread.html --csv spread.csv
   bizra-sim --scenario leader-churn            # list them with: bizra-sim scenarios
   bizra-sim --scenario tree --nodes 1000       # federations in three levels

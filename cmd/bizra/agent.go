@@ -147,7 +147,7 @@ func newAgentRevokeCommand() *cobra.Command {
 	opts := &agentRevokeOptions{}
 	cmd := &cobra.Command{
 		Use:     "revoke AGENT --operator-key FILE",
-		Short:   "Revoke an agent, so that the region refuses its proofs",
+		Short:   "Revoke an agent, so that the region denies its proofs",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
@@ -229,7 +229,7 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 		fmt.Fprintf(w, "approver\tof other agents of %s\n", agent.Owner)
 	}
 
-	fmt.Fprintf(w, "entries\t%d accepted, %d refused; %d steps failed\n", agent.Accepted, agent.Refused, agent.Failed)
+	fmt.Fprintf(w, "entries\t%d accepted, %d denied; %d steps failed\n", agent.Accepted, agent.Refused, agent.Failed)
 	fmt.Fprintf(w, "outcomes\t%d counted\n", agent.Outcomes)
 
 	// The limit is rounded down, because a claim above it would be denied.

@@ -200,7 +200,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args [
 		if err := gov.Approvals().Refuse(cmd.Context(), request); err != nil {
 			return err
 		}
-		return showf(cmd, request, "stopped: %s in %s\n",
+		return showf(cmd, request, "denied: %s in %s\n",
 			visible(request.Command()), visible(format.Tilde(request.Folder)))
 	}
 

@@ -35,7 +35,7 @@ func newAuditCommand() *cobra.Command {
 		Short: "Check a region's whole ledger from outside: execute every entry again",
 		Args:  takes(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
-certified tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
+attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
 the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
 it also counts the texts that are present, damaged and missing.
 
@@ -72,7 +72,7 @@ type auditReport struct {
 	Entries        int64      `json:"entries"`
 	Resumed        int64      `json:"resumed"`
 	Certificates   int64      `json:"certificates"`
-	Certified      *certified `json:"certified,omitempty"`
+	Checkpoint     *certified `json:"checkpoint,omitempty"`
 	Document       int64      `json:"document,omitempty"`
 	DocumentDigest string     `json:"document_digest,omitempty"`
 	Trusted        bool       `json:"document_trusted"` // the document is the auditor's own, or a successor of it
@@ -161,8 +161,8 @@ func showAudit(
 		report.Document = d.Version
 		report.DocumentDigest = fmt.Sprintf("%x", d.Digest())
 	}
-	if c := found.Certified; c != nil {
-		report.Certified = certifiedOf(&c.Checkpoint, c.Cosigners)
+	if c := found.Attested; c != nil {
+		report.Checkpoint = certifiedOf(&c.Checkpoint, c.Cosigners)
 	}
 
 	showErr := show(cmd, report, report.writeTo)
@@ -173,8 +173,8 @@ func (r auditReport) writeTo(w io.Writer) {
 	fmt.Fprintf(w,
 		"region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n",
 		r.Region, r.Federation, r.Entries, r.Resumed, r.Certificates)
-	if c := r.Certified; c != nil {
-		fmt.Fprintf(w, "certified: %d entries, root %s, state %s, cosigned by %v\n",
+	if c := r.Checkpoint; c != nil {
+		fmt.Fprintf(w, "attested: %d entries, root %s, state %s, cosigned by %v\n",
 			c.Size, c.Root, c.State, c.Cosigners)
 	}
 	if r.Document > 0 {
@@ -193,7 +193,7 @@ func (r auditReport) writeTo(w io.Writer) {
 	if r.Valid {
 		says = "valid"
 	}
-	if r.Valid && (r.Certified == nil || len(r.Certified.Cosigners) == 0) {
+	if r.Valid && (r.Checkpoint == nil || len(r.Checkpoint.Cosigners) == 0) {
 		says += "\n" + notAttested
 	}
 	fmt.Fprintln(w, says)

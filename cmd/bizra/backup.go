@@ -214,7 +214,7 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		Region:     report.Region,
 		Entries:    report.Entries,
 		Digest:     fmt.Sprintf("%x", report.Document.Digest()),
-		LogTime:    time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
+		LogTime:    time.UnixMilli(report.Attested.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
 	}
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.

@@ -51,7 +51,7 @@ func newBundleCommand() *cobra.Command {
 the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is
 the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by
 a number, where 1 is the newest. The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
-the tokens and the digests of the texts. With --session, bundle saves the certified state of a session instead.
+the tokens and the digests of the texts. With --session, bundle saves the attested state of a session instead.
 
 "bizra verify" checks a bundle. It needs only the federation document.
 
@@ -285,7 +285,7 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	ctx, cancel := patiently(cmd, waitTimeout(cmd, opts.timeout, opts.root))
 	defer cancel()
 
-	advice := "check the digest and --node. Some refused proofs get no entry; their receipt has no index"
+	advice := "check the digest and --node. Some denied proofs get no entry; their receipt has no index"
 	if isGiven(cmd, "call") {
 		digest, err := opts.proofOfCall(ctx, cmd, opts.call, wait)
 		if err != nil {

@@ -29,7 +29,7 @@ func newCheckCommand() *cobra.Command {
 		Long: `check shows what a shell command would do, and whether bizra would let an agent run it in this folder.
 It runs nothing and records nothing.
 
-Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
+Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check 'git push --force origin main'
   bizra check --constitution policy.yaml 'dropdb shop'`,
@@ -46,7 +46,7 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 }
 
 // errNotAllowed makes a command exit with the code for a refusal. The details are printed already.
-var errNotAllowed = fmt.Errorf("%w by the rules", errRefused)
+var errNotAllowed = fmt.Errorf("%w by the rules", errDenied)
 
 func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
 	folder, err := os.Getwd()
@@ -86,7 +86,7 @@ func writeCheck(w io.Writer, j *govern.RuleDecision) {
 	case effect.Ask:
 		line("decision", "waits for a person, by rule %s", j.Rule)
 	default:
-		line("decision", "stopped by rule %s", j.Rule)
+		line("decision", "denied by rule %s", j.Rule)
 	}
 
 	label := "effects"

@@ -109,7 +109,7 @@ func newChildRemoveCommand() *cobra.Command {
 	opts := &childRemoveOptions{}
 	cmd := &cobra.Command{
 		Use:   "remove NAME --operator-key FILE",
-		Short: "Refuse the anchors of a child, for good",
+		Short: "Deny the anchors of a child, for good",
 		Args:  takes("the name of a child"),
 		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
 earlier anchors stay valid.`,

@@ -144,7 +144,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 
 func writeSpending(w io.Writer, limits budget.Limits) {
 	if shown := settings.ShowLimits(limits); shown != nil {
-		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region refuses no proof for it\n",
+		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region denies no proof for it\n",
 			strings.Join(shown, ", "))
 	}
 }

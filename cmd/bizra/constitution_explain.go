@@ -33,7 +33,7 @@ four scores, and says what would make the proof pass.
 It does not ask a region. So it does not check whether the agent is registered, whether the session has the state that
 the proof names, or whether a person approved the call.
 
-The exit code is 3 if the constitution refuses the proof.`,
+The exit code is 3 if the constitution denies the proof.`,
 		Example: `  bizra constitution explain policy.yaml proof.json
   bizra constitution explain policy.yaml payload.json --snr 0.97 --json
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
@@ -75,7 +75,7 @@ func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) e
 
 	decision, err := gate.Predict(chosen, action, data, claims)
 	if err != nil {
-		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errRefused, err)
+		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errDenied, err)
 	}
 
 	shown := shownDecision{
@@ -97,7 +97,7 @@ func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) e
 		return err
 	}
 	if !decision.Passed() {
-		return fmt.Errorf("the proof would be %w, by %s", errRefused, decider(&decision))
+		return fmt.Errorf("the proof would be %w, by %s", errDenied, decider(&decision))
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 		if passed {
 			return "passes"
 		}
-		return "refused"
+		return "denied"
 	}
 
 	fmt.Fprintf(w, "ihsan_score  %v, at least %v: %s\n",
@@ -154,7 +154,7 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 	case claims.PolicyHash == "":
 		fmt.Fprintf(w, "policy_hash  to be signed with %s\n", decision.PolicyHash)
 	case decision.HashDiffers:
-		fmt.Fprintf(w, "policy_hash  refused: signed under %s, this is %s\n", claims.PolicyHash, decision.PolicyHash)
+		fmt.Fprintf(w, "policy_hash  denied: signed under %s, this is %s\n", claims.PolicyHash, decision.PolicyHash)
 	default:
 		fmt.Fprintf(w, "policy_hash  passes: %s\n", decision.PolicyHash)
 	}
@@ -169,7 +169,7 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 	if decision.Passed() {
 		fmt.Fprintln(w, "\nIt would pass.")
 	} else {
-		fmt.Fprintf(w, "\nIt would be refused, by %s. To pass:\n", decider(decision))
+		fmt.Fprintf(w, "\nIt would be denied, by %s. To pass:\n", decider(decision))
 		for _, s := range decision.ToPass() {
 			fmt.Fprintf(w, "  - %s\n", s)
 		}

@@ -37,7 +37,7 @@ approve it with "bizra federation approve". When enough regions have approved it
 If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
 removes it.
 
-Once the document is in force, proofs that were signed under the old policy hash are refused. The refusal names the
+Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
 new hash. You cannot withdraw a document: amend it and propose the next version.`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
   bizra federation propose federation-2.json --operator-key operators/eu.key`,

@@ -41,9 +41,9 @@ func newLogCommand() *cobra.Command {
 secrets masked. With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects
 that an agent claims, not the text.
 
-  allowed     no rule was against it            stopped      by the rule, so it did not run
+  allowed     no rule was against it            denied       by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
-  would stop  in the mode "observe"             unchecked    the agent CLI did not ask
+  would deny  in the mode "observe"             unchecked    the agent CLI did not ask
   asked       this attempt only asked for an approval, and another one has the outcome
   not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
   …, failed   it ran, and its tool reported a fault or its output shows a failed check
@@ -65,7 +65,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	cmd.RunE = opts.withCalls(opts.run)
 	opts.addCallFilters(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "only calls that were stopped or wait for a person")
+	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied or wait for a person")
 	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
 	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
@@ -445,7 +445,7 @@ func newLogAgentsCommand() *cobra.Command {
 		Args:  takes(),
 		Long:  `agents lists the agents whose calls the filters select, those with most calls first.`,
 		Example: `  bizra log agents --effect production --since 7d
-  bizra log agents --decision stopped --node http://10.0.0.7:8420 --token "$TOKEN"`,
+  bizra log agents --decision denied --node http://10.0.0.7:8420 --token "$TOKEN"`,
 		RunE: opts.withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
 			q, err := opts.callQuery(cmd, from)
 			if err != nil {
@@ -463,9 +463,9 @@ func newLogAgentsCommand() *cobra.Command {
 
 			return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
 				t := table{main: 1}
-				t.add("AGENT", "PERSON", "CALLS", "STOPPED", "WAITING", "LAST")
+				t.add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
 				for _, a := range agents {
-					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Stopped, 10),
+					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Denied, 10),
 						strconv.FormatInt(a.Waiting, 10),
 						shortTime(a.Last))
 				}

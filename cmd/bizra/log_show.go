@@ -31,7 +31,7 @@ func newLogShowCommand() *cobra.Command {
 		Short: "Show everything about one call",
 		Args:  takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the
-ledger, which regions have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the
+ledger, which regions have attested it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the
 call's entry.`,
 		Example: "  bizra log show 1",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,7 +79,7 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) err
 	one := []client.Call{*c}
 	opts.addCommands(cmd, from, one)
 	s := &shownCall{
-		Details: calllog.Details{Call: &one[0], ConfirmedBy: []string{}},
+		Details: calllog.Details{Call: &one[0], AttestedBy: []string{}},
 		node:    opts.nodeOption(),
 		width:   terminalWidth(cmd.OutOrStdout()),
 	}
@@ -121,7 +121,8 @@ func (s *shownCall) times() string {
 	return long(s.At)
 }
 
-const shownLabels = len("confirmed" + columnGap)
+// shownLabels is the width of the column of labels.
+const shownLabels = 9 + len(columnGap)
 
 func (s *shownCall) writeTo(w io.Writer) {
 	// line prints a text beside its label, or nothing if the text is empty.
@@ -280,12 +281,12 @@ func (s *shownCall) writeProof(line lineFunc) {
 	line("log", "%s", s.Log)
 	line("rules", "%s", s.Rules)
 	switch {
-	case s.Confirmed && s.Regions > 1:
-		line("confirmed", "by %d of %d regions: %s", len(s.ConfirmedBy), s.Regions, strings.Join(s.ConfirmedBy, ", "))
+	case s.Attested && s.Regions > 1:
+		line("attested", "by %d of %d regions: %s", len(s.AttestedBy), s.Regions, strings.Join(s.AttestedBy, ", "))
 	case s.Regions == 1:
-		line("confirmed", "by nobody else: only this region keeps it, so its owner could rewrite it")
+		line("attested", "by nobody else: only this region keeps it, so its owner could rewrite it")
 	case s.Regions > 1:
-		line("confirmed", "not yet by other regions")
+		line("attested", "not yet by other regions")
 	}
 
 	line("verify", "bizra bundle %s%s --wait --out call.json", cmp.Or(s.AnswerDigest, s.Digest), s.node)

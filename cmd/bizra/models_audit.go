@@ -126,7 +126,7 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 	case got.Verdict == receipt.NotAuditable:
 		return errors.New("the answer was not audited")
 	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && opts.exact:
-		return fmt.Errorf("the audit %w the answer", errRefused)
+		return fmt.Errorf("the audit %w the answer", errDenied)
 	}
 
 	return nil

@@ -229,7 +229,7 @@ func newModelsWhyCommand() *cobra.Command {
 		Args:  takesAtMost("an id or a model"),
 		Long: `why explains the newest request to a model, or the one with the ID from "bizra log" or from the header
 Bizra-Proof. With the name of a model or an alias, it lists the backends in the order in which the gateway would try
-them. The rules may still refuse each of them.`,
+them. The rules may still deny each of them.`,
 		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast",
 		RunE:    withHome(runModelsWhy),
 	}

@@ -54,8 +54,10 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	switch r := o.Receipt; {
 	case r == nil && o.Problem.Code == nil:
 		line("undecided", o.Err().Error())
-	case r == nil || err != nil:
-		line("refused", cmp.Or(o.Err(), err).Error())
+	case err != nil:
+		line("invalid", cmp.Or(o.Err(), err).Error())
+	case r == nil:
+		line("denied", o.Err().Error())
 	case p.brief && r.Accepted():
 		line("accepted", fmt.Sprintf("%s (entry %d)", subject(env), orZero(r.Index)))
 	default:
@@ -70,7 +72,7 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 	verdict := "accepted"
 	stop := client.GateOf(receipt)
 	if stop != "" {
-		verdict = "refused"
+		verdict = "denied"
 	}
 
 	// For an action outside sessions, these gates take the place of the step.
@@ -81,8 +83,8 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
 	e := entryOf(receipt, env)
 
-	// The gates are in the order in which a proof meets them.
-	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "license"} {
+	// The gates are in the same order as on the page Ledger.
+	for _, name := range []string{"proof", "claims", "rules", "NTU", "FATE", "step", "budget", "license"} {
 		gate := client.Gate(strings.ToLower(name))
 		found := describe.Found(e, gate).String()
 		if gate != stop {
@@ -158,12 +160,12 @@ func finalityOf(r *client.Receipt) string {
 	case client.FinalityAttested:
 		where = "executed and signed by a quorum of the regions"
 	case client.FinalityRoot:
-		where = "certified, and anchored up to the root of the tree"
+		where = "attested, and anchored up to the root of the tree"
 	}
 
 	text := fmt.Sprintf("%s: entry %d of region %s, %s", r.Finality, *r.Index, r.Region, where)
 	if !r.Accepted() {
-		text = fmt.Sprintf("%s: entry %d of region %s records the refusal", r.Finality, *r.Index, r.Region)
+		text = fmt.Sprintf("%s: entry %d of region %s records the denial", r.Finality, *r.Index, r.Region)
 	}
 	if r.Repeated {
 		text += "; this repeats an earlier submission"

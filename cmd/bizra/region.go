@@ -164,7 +164,7 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	return showf(cmd, summarize(next, opts.out),
-		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\n"+
+		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are attested\n"+
 			"new keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s "+
 			"--operator-key FILE\n",
 		opts.out, next.Version, keeps.Entries, opts.home, format.Shell(opts.out))

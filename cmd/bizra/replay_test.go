@@ -39,7 +39,7 @@ func newUser(t *testing.T) string {
 func outputOf(t *testing.T, in string, args ...string) string {
 	t.Helper()
 	var out strings.Builder
-	if code := run(t.Context(), args, strings.NewReader(in), &out, &out); code != exitOK && code != exitRefused {
+	if code := run(t.Context(), args, strings.NewReader(in), &out, &out); code != exitOK && code != exitDenied {
 		t.Fatalf("bizra %q ended with %d: %s", args, code, &out)
 	}
 	return out.String()

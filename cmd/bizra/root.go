@@ -26,15 +26,15 @@ const (
 	exitOK      = 0
 	exitFailure = 1
 	exitUsage   = 2
-	exitRefused = 3
+	exitDenied  = 3
 	exitCosign  = 4
 	exitBehind  = 5
 )
 
 func usagef(format string, args ...any) error { return usage.Errorf(format, args...) }
 
-// errRefused is wrapped by errors about a refused proof.
-var errRefused = errors.New("refused")
+// errDenied is wrapped by errors about a denied proof.
+var errDenied = errors.New("denied")
 
 func exitCode(err error) int {
 	if err == nil {
@@ -43,10 +43,10 @@ func exitCode(err error) int {
 	if usage.Is(err) {
 		return exitUsage
 	}
-	refused := errors.Is(err, errRefused) || errors.Is(err, operate.ErrRefused)
+	refused := errors.Is(err, errDenied) || errors.Is(err, operate.ErrDenied)
 	invalid := errors.Is(err, certificate.ErrNotValid) || errors.Is(err, audit.ErrNotValid)
 	if refused || invalid {
-		return exitRefused
+		return exitDenied
 	}
 	if _, ok := errors.AsType[*unfinished](err); ok {
 		return exitCosign
@@ -120,7 +120,7 @@ Exit codes:
   0  success
   1  failure
   2  wrong command line
-  3  refusal: a refused proof or command, or an invalid bundle or ledger
+  3  denial: a denied proof or command, or an invalid bundle or ledger
   4  signed, but another operator must sign too
   5  the backup is valid, but not up to date
 

@@ -18,7 +18,7 @@ import (
 )
 
 const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one
-line of JSON. The exit code is 3 if the proof was refused.`
+line of JSON. The exit code is 3 if the proof was denied.`
 
 func newSessionOpenCommand() *cobra.Command {
 	opts := &submissionOptions{}
@@ -244,7 +244,7 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 
 	r, err := s.region.Approve(cmd.Context(), grant, approver)
 	if err == nil && !r.Accepted() {
-		err = fmt.Errorf("the approval was %w: %w", errRefused, r.Err())
+		err = fmt.Errorf("the approval was %w: %w", errDenied, r.Err())
 	}
 	return grant.Call, err
 }

@@ -194,9 +194,9 @@ func versionText(v *client.StateVersionStatus) string {
 func printAttestation(w io.Writer, status *client.Status) {
 	attestation := &status.Attestation
 	certified := "nothing yet"
-	if attestation.Certified > 0 {
+	if attestation.Attested > 0 {
 		certified = fmt.Sprintf("%s, until %s",
-			entries(attestation.Certified), describe.LogTime(attestation.Time.String()))
+			entries(attestation.Attested), describe.LogTime(attestation.Time.String()))
 	}
 
 	switch {
@@ -205,15 +205,15 @@ func printAttestation(w io.Writer, status *client.Status) {
 		certified += fmt.Sprintf("; %s for the votes of %s",
 			format.Count(attestation.Waiting, "seal waits", "seals wait"),
 			format.Count(attestation.Needed, "other region", "other regions"))
-	case attestation.Certified < status.Ledger.Size:
-		certified += "; the next certificate covers " + format.Count(status.Ledger.Size-attestation.Certified,
+	case attestation.Attested < status.Ledger.Size:
+		certified += "; the next certificate covers " + format.Count(status.Ledger.Size-attestation.Attested,
 			"more entry",
 			"more entries")
-	case attestation.Certified > 0:
-		certified += "; all entries are certified"
+	case attestation.Attested > 0:
+		certified += "; all entries are attested"
 	}
 
-	fmt.Fprintf(w, "certified\t%s\n", certified)
+	fmt.Fprintf(w, "attested\t%s\n", certified)
 	if len(attestation.Missing) > 0 {
 		fmt.Fprintf(w, "votes missing\t%s\n", strings.Join(attestation.Missing, ", "))
 	}
@@ -247,8 +247,8 @@ func printAttestation(w io.Writer, status *client.Status) {
 }
 
 func regionText(r *client.RegionStatus) string {
-	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, certified %d",
-		entries(r.Size), r.LagEntries, r.Voted, r.Certified)
+	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, attested %d",
+		entries(r.Size), r.LagEntries, r.Voted, r.Attested)
 	switch {
 	case r.Evidence:
 		return text + ", EVIDENCE: it signed two contradicting statements, and gets no votes"

@@ -213,15 +213,15 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 		entries int64
 		want    string
 	}{
-		{client.RoleVoter, 7, "; all entries are certified"},
+		{client.RoleVoter, 7, "; all entries are attested"},
 		{client.RoleVoter, 9, "; the next certificate covers 2 more entries"},
-		{client.RoleMember, 7, "; all entries are certified"},
+		{client.RoleMember, 7, "; all entries are attested"},
 	} {
 		s := &client.Status{
 			Role:        c.role,
 			Ready:       true,
 			Raft:        client.RaftStatus{State: "leader", Leader: "k1"},
-			Attestation: client.AttestationStatus{Certified: 7, Needed: 2},
+			Attestation: client.AttestationStatus{Attested: 7, Needed: 2},
 			Regions:     []client.RegionStatus{{Region: "us", Following: c.role == client.RoleVoter}},
 		}
 

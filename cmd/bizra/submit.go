@@ -50,13 +50,13 @@ erases it with "bizra text". With --texts none, submit does not send the text. W
 the envelope, and nobody can ever erase it.
 
 A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
-sends up to 512 in one request. If one is refused, it signs the later ones again, on the last accepted step.
+sends up to 512 in one request. If one is denied, it signs the later ones again, on the last accepted step.
 --sign-only signs them as if all were accepted. Submit its output within two minutes.
 
 With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
 In a tree of federations, --wait root waits until anchors lead from the entry to the root.
 
-The exit code is 3 if a proof was refused, and 1 if a proof was left undecided or was not attested in time.`,
+The exit code is 3 if a proof was denied, and 1 if a proof was left undecided or was not attested in time.`,
 		Example: `  echo '{"action":"session.open","data":{"session":"s1"}}' | bizra submit --key agent.key
   bizra submit --key agent.key --agent-id builder steps.ndjson
   bizra submit --key agent.key --wait attested steps.ndjson
@@ -309,9 +309,9 @@ func (s *submission) verdict() error {
 	case s.refused > 0 && s.person != nil && !s.person.brief:
 		return errNotAllowed // the receipt has said why
 	case s.refused > 0 && s.person != nil:
-		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, errRefused)
+		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, errDenied)
 	case s.refused > 0:
-		return fmt.Errorf("%d of %d proofs were %w; the first reason is: %w", s.refused, s.sent, errRefused, s.first)
+		return fmt.Errorf("%d of %d proofs were %w; the first reason is: %w", s.refused, s.sent, errDenied, s.first)
 	}
 	return s.until.failed
 }

@@ -93,18 +93,18 @@ func TestSubmitVerdicts(t *testing.T) {
 		says   string
 	}{
 		"accepted": {client.ProofResult{}, nil, exitOK, ""},
-		"refused": {
+		"denied": {
 			client.ProofResult{
 				Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
 			},
 			nil,
-			exitRefused,
-			"1 of 3 proofs were refused",
+			exitDenied,
+			"1 of 3 proofs were denied",
 		},
-		"refused, no receipt": {
+		"denied, no receipt": {
 			client.ProofResult{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}},
 			nil,
-			exitRefused,
+			exitDenied,
 			"REJECT_SIGNATURE",
 		},
 		"undecided": {

@@ -63,7 +63,7 @@ func TestLogFitsTheTerminal(t *testing.T) {
 				Agent:    "claude-code",
 				Command:  "rm -rf ~/Documents",
 				Main:     deletes,
-				Decision: client.CallStopped,
+				Decision: client.CallDenied,
 				Rule:     "uncommitted-work",
 			})
 

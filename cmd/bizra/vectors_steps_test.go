@@ -94,7 +94,7 @@ func TestClientsSignTheSameEffects(t *testing.T) {
 	t.Setenv("BIZRA_NODE", node.URL)
 	cli := func(stdin string, args ...string) []byte {
 		var out, errOut bytes.Buffer
-		if code := run(ctx, args, strings.NewReader(stdin), &out, &errOut); code != exitOK && code != exitRefused {
+		if code := run(ctx, args, strings.NewReader(stdin), &out, &errOut); code != exitOK && code != exitDenied {
 			t.Fatalf("bizra %v: exit code %d: %s", args, code, &errOut)
 		}
 		return out.Bytes()

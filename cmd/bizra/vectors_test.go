@@ -110,9 +110,9 @@ func TestVectorsBundles(t *testing.T) {
 		if (code == exitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
 			t.Errorf("%s: exit code %d, attested %v, fails at %q; want attested %v, fails at %q\n%s",
 				c.Name, code, got.Attested, fails, c.Attested, c.Fails, &errOut)
-		} else if c.Ledger != "" && (got.Certified.Origin != c.Ledger || got.Above != c.Above) {
+		} else if c.Ledger != "" && (got.Checkpoint.Origin != c.Ledger || got.Above != c.Above) {
 			t.Errorf("%s: ledger %q below %d levels, want %q below %d",
-				c.Name, got.Certified.Origin, got.Above, c.Ledger, c.Above)
+				c.Name, got.Checkpoint.Origin, got.Above, c.Ledger, c.Above)
 		}
 	}
 }

@@ -213,7 +213,7 @@ type verifyReport struct {
 	Federation     string     `json:"federation"`
 	Document       int64      `json:"document"`
 	DocumentDigest string     `json:"document_digest"`
-	Certified      *certified `json:"certified,omitempty"`
+	Checkpoint     *certified `json:"checkpoint,omitempty"`
 
 	// Path is set for a valid bundle with anchors. It leads from the document's federation down.
 	Path  []level            `json:"path,omitempty"`
@@ -272,10 +272,10 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 	}
 
 	for i, l := range found.Path {
-		report.Certified = certifiedOf(l.Checkpoint, l.Cosigners)
-		report.Certified.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
+		report.Checkpoint = certifiedOf(l.Checkpoint, l.Cosigners)
+		report.Checkpoint.Origin = found.Path[:i+1].String() // a child can choose its origin line, but not its path
 		if report.Valid && report.Above+len(found.Path) > 1 {
-			report.Path = append(report.Path, level{*report.Certified, found.Path.Proves(i)})
+			report.Path = append(report.Path, level{*report.Checkpoint, found.Path.Proves(i)})
 		}
 	}
 
@@ -331,7 +331,7 @@ func (v verifyReport) writeTo(w io.Writer) {
 		says = "valid"
 	}
 	if len(v.Path) > 1 {
-		says += " as an entry of " + v.Certified.Origin
+		says += " as an entry of " + v.Checkpoint.Origin
 	}
 
 	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",

@@ -97,7 +97,7 @@ func TestMirrorsThatStandBy(t *testing.T) {
 		a := s.mirrors.Of("a")
 		pass(time.Minute)
 		if opened, _ := s.disks.count("a"); opened != 0 || a.Status().Open || !a.Status().Standby || s.leading.Of("a").Status().Standby {
-			t.Fatalf("opened %d times though nothing is certified: %+v", opened, a.Status())
+			t.Fatalf("opened %d times though nothing is attested: %+v", opened, a.Status())
 		}
 		s.certified.Store(s.o.m.Size())
 		pass(time.Second)

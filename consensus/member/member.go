@@ -214,12 +214,12 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 			break
 		}
 		if err == nil {
-			m.cfg.Follow.Logger.Error("the region has lost certified entries that this node has: "+
+			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node has: "+
 				"the node keeps its ledger, which may be the last copy. "+
 				"Do not delete this node's home. If the region was restored, "+
 				"stop the node and move its folder follow elsewhere. "+
 				"Otherwise find out whether voters were started from old copies of their disks",
-				"certified", here.Size, "region_has", there.Total)
+				"attested", here.Size, "region_has", there.Total)
 			return true, nil
 		}
 

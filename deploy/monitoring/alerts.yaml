@@ -70,7 +70,7 @@ groups:
 
       - alert: BizraCertificatesLate
         expr: |
-          max by (region) (bizra_attest_certified_entries) < max by (region) (bizra_ledger_entries offset 10m)
+          max by (region) (bizra_attest_attested_entries) < max by (region) (bizra_ledger_entries offset 10m)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -79,11 +79,11 @@ groups:
 
       - alert: BizraAnchorsLate
         expr: |
-          max by (region) (bizra_tree_root_entries and bizra_tree_has_parent == 1) < max by (region) (bizra_attest_certified_entries offset 10m)
+          max by (region) (bizra_tree_root_entries and bizra_tree_has_parent == 1) < max by (region) (bizra_attest_attested_entries offset 10m)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Certified entries of region {{ $labels.region }} have not reached the root of the tree for more than 10 minutes."
+          summary: "Attested entries of region {{ $labels.region }} have not reached the root of the tree for more than 10 minutes."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/tree.md#entries-do-not-reach-the-root
 
       - alert: BizraRefused
@@ -174,8 +174,8 @@ groups:
           summary: "The processor of node {{ $labels.instance }} is slow: 1 % of NTU observations take more than {{ $value | humanizeDuration }}."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#a-region-is-overloaded
 
-      - alert: BizraFATERefusals
-        # At least 100 judged proofs, so that a few refusals do not count.
+      - alert: BizraFATEDenials
+        # At least 100 judged proofs, so that a few denials do not count.
         expr: |
           1 - sum by (region) (rate(bizra_fsm_proofs_total{code="REJECT_FATE_VIOLATION"}[30m]))
             / sum by (region) (rate(bizra_fsm_layer_seconds_count{layer="fate"}[30m])) < 0.99
@@ -184,7 +184,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value | humanizePercentage }} of the steps in region {{ $labels.region }} passed the FATE check."
-          runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#many-steps-are-refused
+          runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#many-steps-are-denied
 
       - alert: BizraMarketUnequal
         expr: max by (region) (bizra_market_gini) > 0.40
@@ -215,7 +215,7 @@ groups:
       - alert: BizraLakeBehind
         # The exporter is too slow, or fails, or is down. One that cannot reach the region does not know that the ledger has grown.
         expr: |
-          max by (region) (bizra_lake_certified_entries offset 15m) > max by (region) (bizra_lake_entries)
+          max by (region) (bizra_lake_attested_entries offset 15m) > max by (region) (bizra_lake_entries)
             or time() - max by (region) (max_over_time(bizra_lake_last_success_timestamp_seconds[1d])) > 900
             or max by (region) (up{job="bizra-lake"}) == 0
         for: 15m

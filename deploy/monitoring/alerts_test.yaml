@@ -125,9 +125,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'bizra_ledger_entries{region="eu"}', values: '100+50x60'}
-      - {series: 'bizra_attest_certified_entries{region="eu"}', values: '100+50x10 600x50'}
+      - {series: 'bizra_attest_attested_entries{region="eu"}', values: '100+50x10 600x50'}
       - {series: 'bizra_ledger_entries{region="us"}', values: '100+50x60'}
-      - {series: 'bizra_attest_certified_entries{region="us"}', values: '50+50x60'}
+      - {series: 'bizra_attest_attested_entries{region="us"}', values: '50+50x60'}
     promql_expr_test:
       - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -292,7 +292,7 @@ tests:
       - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
         eval_time: 60m
         exp_samples:
-          - {labels: '{alertname="BizraFATERefusals", region="eu"}', value: 1}
+          - {labels: '{alertname="BizraFATEDenials", region="eu"}', value: 1}
 
   - name: a reload fails, and a certificate expires soon
     interval: 1m
@@ -329,10 +329,10 @@ tests:
   - name: anchors do not reach the root
     interval: 1m
     input_series:
-      - {series: 'bizra_attest_certified_entries{region="eu"}', values: '0+10x30'}
+      - {series: 'bizra_attest_attested_entries{region="eu"}', values: '0+10x30'}
       - {series: 'bizra_tree_has_parent{region="eu"}', values: '1x30'}
       - {series: 'bizra_tree_root_entries{region="eu"}', values: '0+10x5 50x25'}
-      - {series: 'bizra_attest_certified_entries{region="us"}', values: '0+10x30'} # a region of a root
+      - {series: 'bizra_attest_attested_entries{region="us"}', values: '0+10x30'} # a region of a root
       - {series: 'bizra_tree_has_parent{region="us"}', values: '0x30'}
       - {series: 'bizra_tree_root_entries{region="us"}', values: '0x30'}
     promql_expr_test:
@@ -362,19 +362,19 @@ tests:
     interval: 1m
     input_series:
       # always a minute behind, which is normal
-      - {series: 'bizra_lake_certified_entries{region="busy"}', values: '1000+1000x60'}
+      - {series: 'bizra_lake_attested_entries{region="busy"}', values: '1000+1000x60'}
       - {series: 'bizra_lake_entries{region="busy"}', values: '0+1000x60'}
       - {series: 'bizra_lake_last_success_timestamp_seconds{region="busy"}', values: '0+60x60'}
       # nothing to export
-      - {series: 'bizra_lake_certified_entries{region="idle"}', values: '7x60'}
+      - {series: 'bizra_lake_attested_entries{region="idle"}', values: '7x60'}
       - {series: 'bizra_lake_entries{region="idle"}', values: '7x60'}
       - {series: 'bizra_lake_last_success_timestamp_seconds{region="idle"}', values: '0+60x60'}
       # commits, but cannot keep up
-      - {series: 'bizra_lake_certified_entries{region="slow"}', values: '0+1000x60'}
+      - {series: 'bizra_lake_attested_entries{region="slow"}', values: '0+1000x60'}
       - {series: 'bizra_lake_entries{region="slow"}', values: '0+100x60'}
       - {series: 'bizra_lake_last_success_timestamp_seconds{region="slow"}', values: '0+60x60'}
       # cannot reach the region
-      - {series: 'bizra_lake_certified_entries{region="cut-off"}', values: '7x60'}
+      - {series: 'bizra_lake_attested_entries{region="cut-off"}', values: '7x60'}
       - {series: 'bizra_lake_entries{region="cut-off"}', values: '7x60'}
       - {series: 'bizra_lake_last_success_timestamp_seconds{region="cut-off"}', values: '0+60x5 300x55'}
       # has ended

@@ -80,7 +80,7 @@ func systemHealth() board {
 			},
 			{
 				title:    "Availability",
-				question: "Which share of the proofs got a decision, accepted or refused? An alert fires below 99 %.",
+				question: "Which share of the proofs got a decision, accepted or denied? An alert fires below 99 %.",
 				unit:     units.PercentUnit,
 				now:      true,
 				limits:   below(0.99),
@@ -103,10 +103,10 @@ func systemHealth() board {
 				},
 			},
 			{
-				title:    "Consensus rounds",
-				question: "How often does a region agree? A Raft round commits a batch of proofs; "+
-					"a round between regions certifies a checkpoint. Both rest while agents are idle.",
-				unit:     units.OpsPerSecond,
+				title: "Consensus rounds",
+				question: "How often does a region agree? A Raft round commits a batch of proofs; " +
+					"a round between regions attests a checkpoint. Both rest while agents are idle.",
+				unit: units.OpsPerSecond,
 				queries: []query{
 					{
 						`sum by (region) (rate(bizra_raft_commit_seconds_count{region=~"$region"}[$__rate_interval]))`,
@@ -119,28 +119,28 @@ func systemHealth() board {
 				},
 			},
 			{
-				title:    "Raft term",
-				question: "Does a region elect too often? Each step is an election. If the line keeps rising, "+
+				title: "Raft term",
+				question: "Does a region elect too often? Each step is an election. If the line keeps rising, " +
 					"look for a slow disk or network.",
-				unit:     units.Short,
-				queries:  []query{{`max by (region) (bizra_raft_term{region=~"$region"})`, "{{region}}"}},
+				unit:    units.Short,
+				queries: []query{{`max by (region) (bizra_raft_term{region=~"$region"})`, "{{region}}"}},
 			},
 			{
-				title:    "Gossip latency between regions",
-				question: "How long does a message from another region take? The aim is 100 ms, "+
+				title: "Gossip latency between regions",
+				question: "How long does a message from another region take? The aim is 100 ms, " +
 					"if the distance allows it. The time includes the clock skew between sender and receiver.",
-				unit:     units.Seconds,
-				limits:   []limit{{0.1, "orange"}},
+				unit:   units.Seconds,
+				limits: []limit{{0.1, "orange"}},
 				queries: []query{
 					{gossipLatency("0.99", "other_regions"), "to {{region}} 99 %"},
 					{gossipLatency("0.5", "other_regions"), "to {{region}} half"},
 				},
 			},
 			{
-				title:    "Gossip latency in a region",
-				question: "How long does a message from the leader take to the region's other nodes? The time "+
+				title: "Gossip latency in a region",
+				question: "How long does a message from the leader take to the region's other nodes? The time " +
 					"includes the clock skew between sender and receiver.",
-				unit:     units.Seconds,
+				unit: units.Seconds,
 				queries: []query{
 					{gossipLatency("0.99", "own_region"), "{{region}} 99 %"},
 					{gossipLatency("0.5", "own_region"), "{{region}} half"},
@@ -172,19 +172,19 @@ func systemHealth() board {
 				queries:  []query{{`bizra_disk_free_bytes{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title: "Memory",
+				title:    "Memory",
 				question: "Does a node need more memory than its machine has?",
-				unit: units.BytesIEC,
-				queries: []query{{`process_resident_memory_bytes{job="bizra", region=~"$region"}`, "{{instance}}"}},
+				unit:     units.BytesIEC,
+				queries:  []query{{`process_resident_memory_bytes{job="bizra", region=~"$region"}`, "{{instance}}"}},
 			},
 			{
-				title:    "Entries without a certificate",
-				question: "Do other regions sign what this region records? The number should return to 0 when "+
+				title: "Entries without a certificate",
+				question: "Do other regions sign what this region records? The number should return to 0 when " +
 					"agents are idle.",
-				unit:     units.Short,
+				unit: units.Short,
 				queries: []query{
 					{
-						`max by (region) (bizra_ledger_entries{region=~"$region"}) - max by (region) (bizra_attest_certified_entries{region=~"$region"})`,
+						`max by (region) (bizra_ledger_entries{region=~"$region"}) - max by (region) (bizra_attest_attested_entries{region=~"$region"})`,
 						"{{region}}",
 					},
 				},
@@ -209,15 +209,15 @@ func governance() board {
 	return board{
 		name:  "governance",
 		title: "bizra: Governance",
-		about: "What do the rules refuse, and do all nodes follow the same rules?",
+		about: "What do the rules deny, and do all nodes follow the same rules?",
 		panels: []panel{
 			{
-				title:    "FATE pass rate",
-				question: "Which share of the steps passes the FATE check? An alert fires below 99 %. "+
-					"`bizra log --denied` shows what was refused.",
-				unit:     units.PercentUnit,
-				now:      true,
-				limits:   below(0.99),
+				title: "FATE pass rate",
+				question: "Which share of the steps passes the FATE check? An alert fires below 99 %. " +
+					"`bizra log --denied` shows what was denied.",
+				unit:   units.PercentUnit,
+				now:    true,
+				limits: below(0.99),
 				queries: []query{
 					{`1 - sum by (region) ` +
 						`(rate(bizra_fsm_proofs_total{region=~"$region", code="REJECT_FATE_VIOLATION"}[$__range]))
@@ -246,12 +246,12 @@ func governance() board {
 				queries:  []query{{`max by (of) (bizra_attest_evidence{region=~"$region"})`, "{{of}}"}},
 			},
 			{
-				title:    "FATE composite",
-				question: "How close are steps to the limit, which is 0.95 unless the constitution sets another? "+
-					"Refused steps count too.",
-				unit:     units.Short,
-				score:    true,
-				limits:   below(0.95),
+				title: "FATE composite",
+				question: "How close are steps to the limit, which is 0.95 unless the constitution sets another? " +
+					"Denied steps count too.",
+				unit:   units.Short,
+				score:  true,
+				limits: below(0.95),
 				queries: []query{
 					{average("bizra_fate_composite", "region"), "{{region}} average"},
 					{
@@ -261,19 +261,19 @@ func governance() board {
 				},
 			},
 			{
-				title:    "FATE scores",
-				question: "Which of the four scores lowers the composite? These are averages. "+
+				title: "FATE scores",
+				question: "Which of the four scores lowers the composite? These are averages. " +
 					"Ethics comes from the agent's claims, so it does not show that a step was harmless.",
-				unit:     units.Short,
-				score:    true,
-				queries:  []query{{average("bizra_fate_score", "dimension"), "{{dimension}}"}},
+				unit:    units.Short,
+				score:   true,
+				queries: []query{{average("bizra_fate_score", "dimension"), "{{dimension}}"}},
 			},
 			{
-				title:    "NTU belief",
-				question: "Do the observations that agents report change? Belief falls when they get worse. "+
+				title: "NTU belief",
+				question: "Do the observations that agents report change? Belief falls when they get worse. " +
 					"It is no rate of success: it rises again while failures continue.",
-				unit:     units.Short,
-				score:    true,
+				unit:  units.Short,
+				score: true,
 				queries: []query{
 					{average("bizra_ntu_belief", "region"), "{{region}} average"},
 					{
@@ -283,20 +283,20 @@ func governance() board {
 				},
 			},
 			{
-				title:    "SNR, claimed and measured",
-				question: "Do agents claim more than their outcomes show? These are averages over the same proofs. "+
+				title: "SNR, claimed and measured",
+				question: "Do agents claim more than their outcomes show? These are averages over the same proofs. " +
 					"`bizra agent show ID` gives the measured SNR of one agent.",
-				unit:     units.Short,
-				score:    true,
-				limits:   below(0.85),
+				unit:   units.Short,
+				score:  true,
+				limits: below(0.85),
 				queries: []query{
 					{average("bizra_snr_claimed", "region"), "{{region}} claimed"},
 					{average("bizra_snr_measured", "region"), "{{region}} measured"},
 				},
 			},
 			{
-				title:    "Refused proofs",
-				question: "Why are proofs refused? The page on reasons says what to do about each code.",
+				title:    "Denied proofs",
+				question: "Why are proofs denied? The page on reasons says what to do about each code.",
 				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
@@ -306,9 +306,9 @@ func governance() board {
 				},
 			},
 			{
-				title: "Accepted proofs",
+				title:    "Accepted proofs",
 				question: "How much do agents do in each region?",
-				unit: units.OpsPerSecond,
+				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
 						`max by (region) (rate(bizra_fsm_proofs_total{region=~"$region", code="SUCCESS"}[$__rate_interval]))`,
@@ -317,11 +317,11 @@ func governance() board {
 				},
 			},
 			{
-				title:    "Version of the federation document",
-				question: "Do all nodes have the same constitution and operators? After an adoption, "+
+				title: "Version of the federation document",
+				question: "Do all nodes have the same constitution and operators? After an adoption, " +
 					"the lines meet within a minute.",
-				unit:     units.Short,
-				queries:  []query{{`bizra_federation_document_version{region=~"$region"}`, "{{instance}}"}},
+				unit:    units.Short,
+				queries: []query{{`bizra_federation_document_version{region=~"$region"}`, "{{instance}}"}},
 			},
 			{
 				title:    "Refusals between regions",
@@ -343,12 +343,12 @@ func economics() board {
 		about: "Is the compute market fair, and are there units left? Regions without a market show nothing.",
 		panels: []panel{
 			{
-				title:    "Gini coefficient",
-				question: "Do a few owners hold most of the declared value? Each hourly settlement brings the "+
+				title: "Gini coefficient",
+				question: "Do a few owners hold most of the declared value? Each hourly settlement brings the " +
 					"coefficient down to 0.35.",
-				unit:     units.Short,
-				limits:   []limit{{0.35, "orange"}, {0.4, "red"}},
-				queries:  []query{{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"}},
+				unit:    units.Short,
+				limits:  []limit{{0.35, "orange"}, {0.4, "red"}},
+				queries: []query{{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Market activity",
@@ -362,17 +362,17 @@ func economics() board {
 				},
 			},
 			{
-				title: "Holders",
+				title:    "Holders",
 				question: "How many owners take part?",
-				unit: units.Short,
-				queries: []query{{`max by (region) (bizra_market_holders{region=~"$region"})`, "{{region}}"}},
+				unit:     units.Short,
+				queries:  []query{{`max by (region) (bizra_market_holders{region=~"$region"})`, "{{region}}"}},
 			},
 			{
-				title:    "Units under license",
-				question: "Which resource is sold out? Raise its capacity or its price with the next "+
+				title: "Units under license",
+				question: "Which resource is sold out? Raise its capacity or its price with the next " +
 					"federation document.",
-				unit:     units.PercentUnit,
-				limits:   []limit{{0.9, "orange"}},
+				unit:   units.PercentUnit,
+				limits: []limit{{0.9, "orange"}},
 				queries: []query{
 					{
 						`max by (region, resource) (bizra_market_units_issued{region=~"$region"} / bizra_market_units_capacity{region=~"$region"})`,
@@ -392,10 +392,10 @@ func economics() board {
 				},
 			},
 			{
-				title:    "Where the credits are",
-				question: "Can owners still pay? The treasury holds what nobody has received; "+
+				title: "Where the credits are",
+				question: "Can owners still pay? The treasury holds what nobody has received; " +
 					"the pot holds tax until the next settlement.",
-				unit:     units.Short,
+				unit: units.Short,
 				queries: []query{
 					{`max by (region) (bizra_market_treasury_credits{region=~"$region"})`, "{{region}} treasury"},
 					{`max by (region) (bizra_market_pot_credits{region=~"$region"})`, "{{region}} pot"},
@@ -423,9 +423,9 @@ func performance() board {
 		about: "How fast is a region, and what slows it down?",
 		panels: []panel{
 			{
-				title: "Decided proofs",
+				title:    "Decided proofs",
 				question: "How many proofs does each region decide?",
-				unit: units.OpsPerSecond,
+				unit:     units.OpsPerSecond,
 				queries: []query{
 					{
 						`max by (region) (sum by (region, instance) (rate(bizra_fsm_proofs_total{region=~"$region"}[$__rate_interval])))`,
@@ -446,10 +446,10 @@ func performance() board {
 				},
 			},
 			{
-				title:    "Time to commit",
-				question: "How long does a majority take to store a batch? If it grows, "+
+				title: "Time to commit",
+				question: "How long does a majority take to store a batch? If it grows, " +
 					"look for a slow disk or network.",
-				unit:     units.Seconds,
+				unit: units.Seconds,
 				queries: []query{
 					{
 						`histogram_quantile(0.99, sum by (region, le) (rate(bizra_raft_commit_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
@@ -513,9 +513,9 @@ func performance() board {
 				},
 			},
 			{
-				title: "Processors in use",
+				title:    "Processors in use",
 				question: "Does a node need a larger machine?",
-				unit: units.Short,
+				unit:     units.Short,
 				queries: []query{
 					{
 						`rate(process_cpu_seconds_total{job="bizra", region=~"$region"}[$__rate_interval])`,

@@ -146,7 +146,7 @@ func lagHeaders(lag *wire.IndexLag) map[string]string {
 const indexPause = 5 * time.Second // pause for a client while the index is being rebuilt
 
 func confirm(c *wire.Call, attested int64) {
-	c.Confirmed = c.Entry != nil && *c.Entry < attested
+	c.Attested = c.Entry != nil && *c.Entry < attested
 }
 
 func (s *Server) call(r *http.Request, a args) (*reply, error) {

@@ -38,13 +38,13 @@ func (s *Server) entryRoutes() []route {
 	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries from this log time on"}
 	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
 	return []route{
-		get(access.Agent, "/v1/entries", "List entries of the ledger, with refusals", wire.Entries{}, s.entries, since, until,
+		get(access.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since, until,
 			number(fromParam, "Only entries from this index on", numberMax), number(beforeParam, "Only entries before this index", numberMax),
-			filter("outcome", "Only entries with this outcome", wire.OutcomeAccepted, wire.OutcomeRefused), filter("gate", "Only proofs that this gate refused", gates...),
+			filter("outcome", "Only entries with this outcome", wire.OutcomeAccepted, wire.OutcomeDenied), filter("gate", "Only proofs that this gate denied", gates...),
 			filter("agent", "Only entries of this agent"), filter("action", "Only entries with this action"), filter("session", "Only steps of this session"),
 			filter("search", "The index of an entry, the digest of a proof, or else a session"), filter("order", "Which entries come first; `newest` by default", "newest", "oldest"),
 			pageLimit()).or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that refused them", wire.GateCounts{}, s.gateCounts, since, until, timeStep()).or(http.StatusNotFound),
+		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them", wire.GateCounts{}, s.gateCounts, since, until, timeStep()).or(http.StatusNotFound),
 		get(access.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first", wire.ActiveSessions{}, s.activeSessions, filter("session", "Only this session; with `*` at the end, the first 1,000 whose ids begin like this"),
 			number(beforeParam, "Only sessions whose newest entry is before this index", numberMax), pageLimit()).or(http.StatusNotFound),
 		get(access.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{}, s.oneEntry,

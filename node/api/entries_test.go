@@ -84,7 +84,7 @@ func answerOf[T any](t interface{ Fatalf(string, ...any) }, s *server, target st
 
 // selects reports whether a query selects an entry.
 func selects(q url.Values, e *client.Entry) bool {
-	outcome := map[bool]string{true: "accepted", false: "refused"}[e.Gate == ""]
+	outcome := map[bool]string{true: "accepted", false: "denied"}[e.Gate == ""]
 	for name, is := range map[string]string{
 		"agent":   e.AgentID,
 		"session": e.Session,
@@ -114,7 +114,7 @@ func TestEntries(t *testing.T) {
 				{"session", "s0", "s1"},
 				{"action", "session.open", "session.transition"},
 				{"gate", "step", "claims"},
-				{"outcome", "accepted", "refused"},
+				{"outcome", "accepted", "denied"},
 				{"search", "s1", fmt.Sprint(steps[first].Index), steps[first].Receipt.Digest},
 				{"order", "oldest"},
 			} {
@@ -182,7 +182,7 @@ func TestEntries(t *testing.T) {
 		second := answerOf[client.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
 		var got []string
 		for _, one := range slices.Concat(first.Sessions, second.Sessions, answerOf[client.ActiveSessions](t, s, "/v1/entries/sessions?session=s0").Sessions) {
-			got = append(got, fmt.Sprintln(one.ID, one.Nodes, one.Refused == refused[one.ID], one.Active == last.Time))
+			got = append(got, fmt.Sprintln(one.ID, one.Nodes, one.Denied == refused[one.ID], one.Active == last.Time))
 		}
 		if want := []string{"s1 241 true true\n", "s0 241 true false\n", "s0 241 true false\n"}; !slices.Equal(got, want) { //nolint:dupword // two fields
 			t.Errorf("the sessions are %q, want %q", got, want)
@@ -245,7 +245,7 @@ func TestEntriesOfChildrenAreListed(t *testing.T) {
 	for query, want := range map[string]string{
 		"action=child.register":  "child.register leaf ;",
 		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;",
-		"outcome=refused":        "child.anchor leaf action;",
+		"outcome=denied":         "child.anchor leaf action;",
 	} {
 		got := ""
 		for _, e := range answerOf[client.Entries](t, s, "/v1/entries?"+query).Entries {

@@ -160,7 +160,7 @@ func (st *stream) look(ctx context.Context) (more bool, err error) {
 		return false, temporary(err)
 	}
 
-	st.certificates(now.Certified)
+	st.certificates(now.Attested)
 	st.local(now.Local)
 	st.alarms(now.Alarms)
 	st.told.Alarms = now.Alarms
@@ -196,7 +196,7 @@ func (st *stream) follow(v view) error {
 	if restored != nil {
 		st.next = min(st.next, restored.Continues)
 		st.generation = restored.Generation
-		st.told.Certified = nil
+		st.told.Attested = nil
 		st.event(wire.EventRestored, st.id(st.next-1), restored)
 	}
 	return err
@@ -233,14 +233,14 @@ func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 
 func (st *stream) certificates(now []wire.CertificateEvent) {
 	for _, c := range now {
-		at := slices.IndexFunc(st.told.Certified, func(t wire.CertificateEvent) bool { return t.Region == c.Region })
+		at := slices.IndexFunc(st.told.Attested, func(t wire.CertificateEvent) bool { return t.Region == c.Region })
 		switch {
 		case at < 0:
-			st.told.Certified = append(st.told.Certified, c)
-		case st.told.Certified[at].Size >= c.Size:
+			st.told.Attested = append(st.told.Attested, c)
+		case st.told.Attested[at].Size >= c.Size:
 			continue
 		default:
-			st.told.Certified[at].Size = c.Size
+			st.told.Attested[at].Size = c.Size
 		}
 		st.event(wire.EventCertificate, "", c)
 	}

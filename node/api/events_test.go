@@ -83,11 +83,11 @@ func TestEvents(t *testing.T) {
 		f.move(func() { f.size = 14 })
 		s.want(receiptEvent(10), receiptEvent(11), receiptEvent(12), receiptEvent(13)) // earlier ones are not sent
 		f.move(func() {
-			f.outlook.Certified = []client.CertificateEvent{{Region: "a", Size: 12}, {Region: "b", Size: 3}}
+			f.outlook.Attested = []client.CertificateEvent{{Region: "a", Size: 12}, {Region: "b", Size: 3}}
 		})
 		s.want(`event: certificate|data: {"region":"a","size":12}`, `event: certificate|data: {"region":"b","size":3}`)
 		f.move(func() {
-			f.outlook.Certified = []client.CertificateEvent{{Region: "a", Size: 11}, {Region: "b", Size: 5}}
+			f.outlook.Attested = []client.CertificateEvent{{Region: "a", Size: 11}, {Region: "b", Size: 5}}
 		})
 		s.want(`event: certificate|data: {"region":"b","size":5}`)
 		alarm := client.AlarmEvent{Kind: client.AlarmEvidence, Region: "b", Detail: "two bodies"}
@@ -120,7 +120,7 @@ func TestEvents(t *testing.T) {
 
 // TestEventsResume: each receipt comes once, wherever a stream continues.
 func TestEventsResume(t *testing.T) {
-	f := &fake{size: 1000, outlook: client.Outlook{Certified: []client.CertificateEvent{{Region: "a", Size: 7}}}}
+	f := &fake{size: 1000, outlook: client.Outlook{Attested: []client.CertificateEvent{{Region: "a", Size: 7}}}}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "?from=0&kinds=receipt,certificate")
 		s.want(retry)
@@ -139,7 +139,7 @@ func TestEventsResume(t *testing.T) {
 		f.move(func() { f.size = 1008 })
 		s.want(retry, receiptEvent(1005), receiptEvent(1006), receiptEvent(1007))
 		s = listen(t, l, "?kinds=local")
-		f.move(func() { f.size, f.outlook.Certified[0].Size = 1010, 9 })
+		f.move(func() { f.size, f.outlook.Attested[0].Size = 1010, 9 })
 		f.move(func() { f.outlook.Local.Local = true })
 		s.want(retry, "event: local")
 	})

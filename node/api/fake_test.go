@@ -100,7 +100,7 @@ func (f *fake) Outlook(context.Context) (*client.Outlook, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	o := f.outlook
-	o.Certified, o.Alarms = slices.Clone(o.Certified), slices.Clone(o.Alarms)
+	o.Attested, o.Alarms = slices.Clone(o.Attested), slices.Clone(o.Alarms)
 	return &o, nil
 }
 

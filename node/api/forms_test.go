@@ -76,7 +76,7 @@ type bundle struct {
 	Inclusion   struct {
 		Index int64    `json:"index"`
 		Path  []string `json:"path"`
-	} `json:"inclusion" jsonschema_description:"the audit path from the entry to the certified root (RFC 6962)"`
+	} `json:"inclusion" jsonschema_description:"the audit path from the entry to the attested root (RFC 6962)"`
 	State *struct {
 		Chunk  string   `json:"chunk" jsonschema_description:"base64"`
 		Path   []string `json:"path"`

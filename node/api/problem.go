@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// errNotCertified indicates that no certificate covers an entry yet. For a bundle, it must name the document in force.
-var errNotCertified = errors.New("no certificate covers it yet")
+// errNotAttested indicates that no certificate covers an entry yet. For a bundle, it must name the document in force.
+var errNotAttested = errors.New("no certificate covers it yet")
 
 type failure struct {
 	wire.Problem
@@ -69,12 +69,12 @@ func failed(err error) *failure {
 	}
 
 	if errors.Is(err, fsm.ErrNotFound) {
-		return failf(http.StatusNotFound, "The region does not have this. If it is new, do not read it with consistency=stale, which can be behind. A proof that was refused before its scores were checked has no entry.")
+		return failf(http.StatusNotFound, "The region does not have this. If it is new, do not read it with consistency=stale, which can be behind. A proof that was denied before its scores were checked has no entry.")
 	}
 	if errors.Is(err, errNotAtRoot) {
 		return failf(http.StatusConflict, "This is committed, but it has not reached the root of the tree yet. Ask again, or see in /v1/tree how far the region is anchored.")
 	}
-	if errors.Is(err, errNotCertified) {
+	if errors.Is(err, errNotAttested) {
 		f := failf(http.StatusConflict, "This is committed, but no certificate under the federation document in force covers it yet, because a quorum of the federation's regions must execute it first. Ask again with ?wait=attested, or see in /v1/status which regions have not voted.")
 		f.cause = err
 		return f

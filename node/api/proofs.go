@@ -94,7 +94,7 @@ func (s *Server) bundle(r *http.Request, a args) (*reply, error) {
 
 		seal, _, err := v.NewestCertificate()
 		if err != nil || seal == nil || seal.Size <= e.Index {
-			return nil, false, cmp.Or(err, errNotCertified)
+			return nil, false, cmp.Or(err, errNotAttested)
 		}
 
 		text, err := v.bundle(r, seal, e.Index, nil)
@@ -108,7 +108,7 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 		return nil, err
 	}
 	if doc, err := v.Document(); err != nil || seal.Document < doc.Version { // a verifier with the document in force would refuse it
-		return nil, cmp.Or(err, errNotCertified)
+		return nil, cmp.Or(err, errNotAttested)
 	}
 
 	b, err := certificate.NewBundle(v.View, seal, index)
@@ -143,7 +143,7 @@ func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
 
 		certified, err := v.CertifiedSize()
 		if err != nil || certified == 0 || w.certified() && certified < asked {
-			return nil, false, cmp.Or(err, errNotCertified)
+			return nil, false, cmp.Or(err, errNotAttested)
 		}
 
 		p, err := s.backend.ProveSession(a[idParam])

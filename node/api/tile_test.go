@@ -86,7 +86,7 @@ func TestTiles(t *testing.T) {
 	f, r := certifiedLedger(t)
 	size, err := r.View().Ledger().Size()
 	if err != nil || size < 2*256+64 || f.covers != size-1 {
-		t.Fatalf("%d entries of which %d are certified: %v", size, f.covers, err)
+		t.Fatalf("%d entries of which %d are attested: %v", size, f.covers, err)
 	}
 
 	s, _ := newServer(t, f, readers())

@@ -154,7 +154,7 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		denied := r.Submit(agent.Sign("session.transition", step("computing", "operation", marker, "intent", marker,
 			"effects", []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}), active.Head))[0]
 		if denied.Accepted() || !denied.HasEntry {
-			t.Fatalf("the harmful step: %+v, want a refusal with an entry", denied)
+			t.Fatalf("the harmful step: %+v, want a denial with an entry", denied)
 		}
 		ids = append(ids, name, hexOf(active.Digest), hexOf(denied.Digest), denied.EnvelopeID, fmt.Sprint(denied.Index))
 	}
@@ -238,8 +238,8 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 			}
 		}
 
-		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Refused by") || !strings.Contains(w.Body.String(), "Only readers see") {
-			t.Errorf("%s: the Ledger does not show an agent the refusal, and how to see the rest: %d %s",
+		if w := (visitor{peer: bob}).ask(s, http.MethodGet, "/ledger/"+ids[4], ""); !strings.Contains(w.Body.String(), "Denied by") || !strings.Contains(w.Body.String(), "Only readers see") {
+			t.Errorf("%s: the Ledger does not show an agent the denial, and how to see the rest: %d %s",
 				name, w.Code, w.Body)
 		}
 

@@ -83,7 +83,7 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 			return jsonReply(x, err)
 		})
 
-		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotCertified) || errors.Is(err, errNotAtRoot)
+		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotAttested) || errors.Is(err, errNotAtRoot)
 		if err == nil && reached || err != nil && !notYet || last {
 			return rep, err
 		}

@@ -90,7 +90,7 @@ func newKey(path string) (pci.Signer, error) {
 func KeptEntries(status *client.Status) (federation.Kept, error) {
 	// The other regions have the same certified entries. After those, they may have copied different ones
 	// from another voter or from a liar.
-	keeps := federation.Kept{Entries: status.Attestation.Certified}
+	keeps := federation.Kept{Entries: status.Attestation.Attested}
 	root := status.Attestation.Root
 	if keeps.Entries == 0 {
 		keeps.Entries = status.Ledger.Size

@@ -65,7 +65,7 @@ func (r row) Class() string {
 
 // decisionClass returns the CSS class for a call that did not run, and "" for all others.
 func decisionClass(decision string) string {
-	return map[string]string{client.CallStopped: "stop", client.CallWaiting: "wait"}[decision]
+	return map[string]string{client.CallDenied: "stop", client.CallWaiting: "wait"}[decision]
 }
 
 const chipsInLog = 2
@@ -88,7 +88,7 @@ func (r row) More() int { return max(0, len(r.unsaid())-chipsInLog) }
 
 // Icon returns the name of the decision's icon.
 func (r row) Icon() string {
-	return cmp.Or(map[string]string{client.CallStopped: "stopped", client.CallWaiting: "clock", client.CallAsked: "clock"}[r.Decision], "done")
+	return cmp.Or(map[string]string{client.CallDenied: "denied", client.CallWaiting: "clock", client.CallAsked: "clock"}[r.Decision], "done")
 }
 
 func (r row) Verdict() string {
@@ -268,9 +268,9 @@ func (s *sums) say(f *filter, period string) *summary {
 		}
 	}
 
-	add(s.decisions[client.CallStopped], "stop", " was stopped", " were stopped", "decision", client.CallStopped)
+	add(s.decisions[client.CallDenied], "stop", " was denied", " were denied", "decision", client.CallDenied)
 	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision", client.CallWaiting)
-	add(s.decisions[client.CallObserved], "", " would have been stopped", " would have been stopped", "decision", client.CallObserved)
+	add(s.decisions[client.CallObserved], "", " would have been denied", " would have been denied", "decision", client.CallObserved)
 
 	// Every call of a model has the label of its tier, which would hide one such as "production".
 	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool {

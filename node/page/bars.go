@@ -47,7 +47,7 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 
 		i := max(0, int(at.Sub(since)/step))
 		all[i] += c.Calls
-		if c.Decision == client.CallStopped {
+		if c.Decision == client.CallDenied {
 			stopped[i] += c.Calls
 		}
 

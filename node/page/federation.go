@@ -87,7 +87,7 @@ func (p *networkPage) Ring() (discs []disc) {
 
 // Signed reports whether a region has signed the newest certificate of r.
 func (r *regionRow) Signed(by string) bool {
-	return r.Certified > 0 && (by == r.Region || slices.Contains(r.Cosigners, by))
+	return r.Attested > 0 && (by == r.Region || slices.Contains(r.Cosigners, by))
 }
 
 // Side returns the width of the drawn matrix in columns, with room for the names.

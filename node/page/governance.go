@@ -71,9 +71,9 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
 	case c.Decision == client.CallWaiting:
 		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
-	case c.Decision == client.CallStopped && asks:
+	case c.Decision == client.CallDenied && asks:
 		into = []*series{&t.Flagged, &t.Asked}
-	case c.Decision == client.CallStopped:
+	case c.Decision == client.CallDenied:
 		into = []*series{&t.Flagged, &t.Denied}
 	case c.Decision != client.CallAsked: // another attempt has the outcome of that call
 		into = []*series{&t.Flagged, &t.Unchecked}
@@ -100,7 +100,7 @@ func (t *tally) Meaning() string {
 	case "effects-missing":
 		return "The step did not declare its effects."
 	}
-	return "A former rule, or another check. Each call says why it was stopped."
+	return "A former rule, or another check. Each call says why it was denied."
 }
 
 // NotApproved returns the number of this week's calls that asked, and that nobody can approve any more.

@@ -117,13 +117,13 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{client.CallAllowed, "", 1, 20},
 			{client.CallApproved, "branch", 3, 1},
 			{client.CallAsked, "branch", 3, 1},
-			{client.CallStopped, "branch", 2, 2},
+			{client.CallDenied, "branch", 2, 2},
 			{client.CallWaiting, "branch", 1, 0},
-			{client.CallStopped, "history", 4, 3},
+			{client.CallDenied, "history", 4, 3},
 			{client.CallObserved, "history", 1, 0},
-			{client.CallStopped, "effects-missing", 1, 0},
-			{client.CallStopped, "fate-below-min", 1, 10},
-			{client.CallStopped, "gone", 1, 10},
+			{client.CallDenied, "effects-missing", 1, 0},
+			{client.CallDenied, "fate-below-min", 1, 10},
+			{client.CallDenied, "gone", 1, 10},
 		} {
 			for range c.calls {
 				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &activity.Row{Call: client.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {

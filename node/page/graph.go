@@ -13,9 +13,9 @@ import (
 // graph draws steps in rows and lanes, which are also the units of its coordinates. The template "graph" stretches it
 // over the rows beside it.
 type graph struct {
-	Lines, Refused, Back string // SVG paths
-	Points               []point
-	Rows, Lanes          int
+	Lines, Denied, Back string // SVG paths
+	Points              []point
+	Rows, Lanes         int
 }
 
 type point struct {
@@ -42,7 +42,7 @@ func (g *graph) add(lane int, class string, parents ...point) point {
 		g.line(from, p.Row-1)
 		bend := &g.Lines
 		if strings.HasSuffix(class, "stop") {
-			bend = &g.Refused
+			bend = &g.Denied
 		}
 		*bend += fmt.Sprintf("M%d %dc0 .7 %[3]d .3 %[3]d 1", from.Lane, p.Row-1, lane-from.Lane)
 	}
@@ -125,7 +125,7 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 			Time:  q.clock(is.At),
 			Here:  is.ID == c.ID,
 			Class: decisionClass(is.Decision),
-			Note:  map[string]string{client.CallStopped: "stopped", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
+			Note:  map[string]string{client.CallDenied: "denied", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
 		}
 
 		lane := 0

@@ -23,17 +23,17 @@ const (
 // ledgerPage lists the entries. If the address names one, the page shows it beside the list.
 type ledgerPage struct {
 	logPage
-	Region, Period  string
-	Proofs, Refused int64 // in the period
-	MissedTips      int64 // steps that built on an old head; they make no entry
-	RefusedLink     string
-	Alone           bool  // no other region attests the entries
-	Open            int64 // entries without a certificate
-	Gates           []gateCount
-	Rows            []entryRow
-	Closed          bool   // the user may not read what agents sent
-	Flags           string // that name the node in a command
-	Entry           *entryDetail
+	Region, Period string
+	Proofs, Denied int64 // in the period
+	MissedTips     int64 // steps that built on an old head; they make no entry
+	DeniedLink     string
+	Alone          bool  // no other region attests the entries
+	Open           int64 // entries without a certificate
+	Gates          []gateCount
+	Rows           []entryRow
+	Closed         bool   // the user may not read what agents sent
+	Flags          string // that name the node in a command
+	Entry          *entryDetail
 }
 
 type gateCount struct {
@@ -118,8 +118,8 @@ func (h *Handler) ledger(q *request) (*content, error) {
 	p.Facets = []facet{
 		f.periods(p.Path),
 		f.facet(p.Path, "outcome", "Outcome", choice{Text: "Any outcome"}, choice{Text: "Accepted", Link: client.OutcomeAccepted}, choice{
-			Text: "Refused",
-			Link: client.OutcomeRefused,
+			Text: "Denied",
+			Link: client.OutcomeDenied,
 		}),
 		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...),
 		f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...),
@@ -159,7 +159,7 @@ func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
 		refused[c.Gate] += c.Proofs
 	}
 
-	p.Refused = p.Proofs - refused[""]
+	p.Denied = p.Proofs - refused[""]
 	for code, n := range counts.Unrecorded {
 		if code == "REJECT_STATE_MISMATCH" {
 			p.MissedTips = n
@@ -188,10 +188,10 @@ func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
 		}
 	}
 
-	p.RefusedLink = only.with(p.Path, "outcome", client.OutcomeRefused)
+	p.DeniedLink = only.with(p.Path, "outcome", client.OutcomeDenied)
 	p.Region = q.state.Region
 	p.Alone = len(q.state.Regions) == 0
-	p.Open = max(q.state.Ledger.Size-q.state.Attestation.Certified, 0)
+	p.Open = max(q.state.Ledger.Size-q.state.Attestation.Attested, 0)
 	return nil
 }
 

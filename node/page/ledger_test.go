@@ -81,7 +81,7 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 
 	check.Eventually(t, check.Patience, "the index and a certificate cover the steps", func() bool {
 		ids, _ := rowsOf(s.get("/ledger", http.StatusOK))
-		return len(ids) > 5 && strings.Contains(s.get("/ledger/"+ids[0], http.StatusOK), "Download proof")
+		return len(ids) > 5 && strings.Contains(s.get("/ledger/"+ids[0], http.StatusOK), "Download bundle")
 	})
 	return s, n
 }
@@ -92,17 +92,17 @@ func TestLedger(t *testing.T) {
 	s, n := ledgerSite(t)
 	for path, want := range map[string][]string{
 		"/ledger?since=2h": {
-			"in the past 2 hours. 2 were refused.", "Rules 1 refused", "FATE 1 refused",
+			"in the past 2 hours. 2 were denied.", "Rules 1 denied", "FATE 1 denied",
 			"FATE: to pass, data.operation_type", "would delete all data", "signed all entries up to",
 		},
 		"/ledger/0": {"Recorded", "began its ledger", "passed no gates"},
 		"/ledger/1": {"ada opened session s1.", "the session is in state init"},
 		"/ledger/2": {
-			"Refused by FATE", "ada wanted to move session s1 through active to computing, for mistyped.",
+			"Denied by FATE", "ada wanted to move session s1 through active to computing, for mistyped.",
 			"To make it pass", "may claimed: run",
-			"Refused here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached",
+			"Denied here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached",
 		},
-		"/ledger/3": {"Refused by Rules", "matches claimed: delete all data", "FATE not reached"},
+		"/ledger/3": {"Denied by Rules", "matches claimed: delete all data", "FATE not reached"},
 		"/ledger/4": {
 			"ada moved session s1", "Its description: “<script>", "FATE passed 0.95 reaches 0.95",
 			"Budget tier passed tier", "Signed by", "bizra verify entry-4.json",
@@ -125,7 +125,7 @@ func TestLedger(t *testing.T) {
 	}
 
 	for query, want := range map[string][]string{
-		"outcome=refused":     {"3", "2"},
+		"outcome=denied":      {"3", "2"},
 		"gate=fate":           {"2"},
 		"text=gate:rules":     {"3"},
 		"text=3":              {"3"},
@@ -142,7 +142,7 @@ func TestLedger(t *testing.T) {
 		t.Errorf("a call does not link to its entry and its session:\n%s", text)
 	}
 	if text := readable(s.get("/activity", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
-		t.Errorf("the row of a stopped call does not name its effect exactly once: %s", text)
+		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)
 	}
 	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "There is no such entry.") {
 		t.Errorf("a missing entry: %s", readable(text))

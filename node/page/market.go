@@ -24,7 +24,7 @@ type marketPage struct {
 	Licenses       *client.Licenses
 	Accounts       *client.Holders
 	Epochs         *client.Epochs
-	Refused        *client.Entries // trades that the Gini limit refused
+	Denied         *client.Entries // trades that the Gini limit refused
 	Fault          string          // why they are not known
 	Paged          bool            // a table does not show its first page
 	Charts         []giniChart
@@ -61,7 +61,7 @@ func (h *Handler) market(q *request) (*content, error) {
 		return nil, err
 	}
 
-	p.Refused, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token)
+	p.Denied, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token)
 	if err != nil {
 		p.Fault = format.Capital(reasonOf(err))
 	}

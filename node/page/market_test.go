@@ -55,14 +55,14 @@ func TestMarketPage(t *testing.T) {
 			}
 		}
 	}
-	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market issue gpu 1", "The limit has refused no trade")
+	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market issue gpu 1", "The limit has denied no trade")
 
 	for range 24 {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])
 	}
 	submit(operate.Issue("gpu", 2, 160*market.Credit), agents["hooli"])
 	if _, err := operate.Issue("gpu", 1, 9360*market.Credit).Submit(t.Context(), c, agents["acme"]); err == nil {
-		t.Fatal("the limit did not refuse the trade")
+		t.Fatal("the limit did not deny the trade")
 	}
 	text := s.get("/market", http.StatusOK)
 	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.100, within its limit of 0.350", "gpu 26 of 64 2.00", "acme-agent market.issue 0.484",

@@ -64,7 +64,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 
 	s.Attestation.Needed = 2 * regions / 3
 	n := &client.Network{
-		Regions: []client.NetworkRegion{{Region: "eu", Certified: 98, Cosigners: []string{"good", "slow"}}},
+		Regions: []client.NetworkRegion{{Region: "eu", Attested: 98, Cosigners: []string{"good", "slow"}}},
 		Commit:  client.Latency{MedianMillis: 4, P99Millis: 7.25},
 		Nodes: []client.Peer{
 			{Name: "eu-2", NodeKey: "k2", RTTMillis: 0.6},
@@ -81,7 +81,7 @@ func troubledSite(t *testing.T, regions, members int) *site {
 			VotersAlive: 2,
 			Alive:       6,
 			RTTMillis:   16,
-			Certified:   4,
+			Attested:    4,
 			Time:        outcome.Time(time.Now().UnixMilli()),
 		}
 

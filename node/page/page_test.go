@@ -180,13 +180,13 @@ func TestFiltersOfThePage(t *testing.T) {
 	}
 
 	for _, c := range []struct{ query, class, command string }{
-		{"decision=stopped&since=7d", "is-stopped", "bizra log --since 7d --decision stopped -n 100"},
+		{"decision=denied&since=7d", "is-denied", "bizra log --since 7d --decision denied -n 100"},
 		{"decision=waiting", "is-waiting", "bizra log --decision waiting -n 100"},
-		{"text=terraform+destr", "is-stopped", "bizra log --text &#39;terraform* destr*&#39; -n 100"},
-		{"text=decision:stopped+curl", "is-stopped", "bizra log --decision stopped --text &#39;curl*&#39; -n 100"},
+		{"text=terraform+destr", "is-denied", "bizra log --text &#39;terraform* destr*&#39; -n 100"},
+		{"text=decision:denied+curl", "is-denied", "bizra log --decision denied --text &#39;curl*&#39; -n 100"},
 		{
-			"effect=delete+production&decision=stopped", "is-stopped",
-			"bizra log --decision stopped --effect &#39;delete production&#39; -n 100",
+			"effect=delete+production&decision=denied", "is-denied",
+			"bizra log --decision denied --effect &#39;delete production&#39; -n 100",
 		},
 	} {
 		text := s.get("/activity?"+c.query, http.StatusOK)
@@ -278,7 +278,7 @@ func TestHostileText(t *testing.T) {
 			Folder:   hostile,
 			Tool:     hostile,
 			Command:  hostile,
-			Decision: client.CallStopped,
+			Decision: client.CallDenied,
 			Rule:     hostile,
 			Message:  hostile,
 			Part:     "alert",
@@ -308,11 +308,11 @@ func TestOneCall(t *testing.T) {
 
 	s := filled(t)
 	ids, _ := rowsOf(s.get("/activity?text=terraform+destroy", http.StatusOK))
-	text := s.get("/activity/"+ids[0]+"?decision=stopped", http.StatusOK)
+	text := s.get("/activity/"+ids[0]+"?decision=denied", http.StatusOK)
 	for _, want := range []string{
 		"opencode wanted to delete all data in production for good", "<mark>destroy</mark>",
 		`href="/governance#rule-production-data"`, "The session around it",
-		`href="/activity?decision=stopped" data-close`,
+		`href="/activity?decision=denied" data-close`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the call does not have %q:\n%s", want, text)

@@ -58,7 +58,7 @@ type sessionsPage struct {
 	Rows          []sessionRow
 	Search, Flags string
 	Before, Next  int64
-	Open, Refused int // sessions among the rows
+	Open, Denied  int // sessions among the rows
 }
 
 func (h *Handler) sessions(q *request) (*content, error) {
@@ -77,7 +77,7 @@ func (h *Handler) sessions(q *request) (*content, error) {
 	for i, s := range list.Sessions {
 		p.Rows = append(p.Rows, q.sessionRow(&list.Sessions[i]))
 		p.Open += min(len(s.Tips), 1)
-		p.Refused += min(int(s.Refused), 1)
+		p.Denied += min(int(s.Denied), 1)
 	}
 
 	p.Next = list.Next
@@ -97,8 +97,8 @@ type sessionPage struct {
 	Every          bool         // transitions are not folded
 	First, Next    int64        // indexes of the first entry, and after the last one
 	Later          int64        // number of the session's entries after this page
-	Refusal        int64        // index of the next refused entry after First, or 0
-	Certified      bool         // a certificate covers the whole session
+	Denial         int64        // index of the next refused entry after First, or 0
+	Attested       bool         // a certificate covers the whole session
 	Withheld       bool         // the user may not see what the agents sent
 	Flags          string
 }
@@ -147,17 +147,17 @@ func (h *Handler) session(q *request) (*content, error) {
 	}
 
 	p.Later = p.Total.Entries - p.Before.Entries - int64(len(entries))
-	if p.Paged() && p.Refused > 0 {
-		next, err := region.Entries(q.Context(), client.EntryQuery{Session: id, Outcome: client.OutcomeRefused, From: p.First + 1, OldestFirst: true, Limit: 1}, q.token)
+	if p.Paged() && p.Denied > 0 {
+		next, err := region.Entries(q.Context(), client.EntryQuery{Session: id, Outcome: client.OutcomeDenied, From: p.First + 1, OldestFirst: true, Limit: 1}, q.token)
 		if err != nil {
 			return nil, err
 		}
 		for i := range next.Entries {
-			p.Refusal = next.Entries[i].Index
+			p.Denial = next.Entries[i].Index
 		}
 	}
 
-	p.Certified = q.state.err == nil && p.Last.Index < q.state.Attestation.Certified
+	p.Attested = q.state.err == nil && p.Last.Index < q.state.Attestation.Attested
 	p.arrange(entries)
 	p.measure()
 	p.summarize()
@@ -345,7 +345,7 @@ func (p *sessionPage) summarize() {
 
 	add(p.Failed, "wait", " step failed", " steps failed", "")
 	add(p.Total.Rollbacks, "wait", " rollback was made", " rollbacks were made", "&action=session.rollback")
-	add(p.Refused, "stop", " step was refused", " steps were refused", "&outcome=refused")
+	add(p.Denied, "stop", " step was denied", " steps were denied", "&outcome=denied")
 	p.Say.join(0)
 	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))
 	p.Tokens = theme.Chart{

@@ -98,7 +98,7 @@ func (a *author) send() {
 		for _, r := range results[:min(len(results), 3)] {
 			a.Log(r.Err())
 		}
-		a.Fatalf("the region refused %d steps (%v), want %d", len(results), err, a.refused)
+		a.Fatalf("the region denied %d steps (%v), want %d", len(results), err, a.refused)
 	}
 	a.signed, a.refused = nil, 0
 }
@@ -166,7 +166,7 @@ func TestSessionPage(t *testing.T) {
 	}
 	wantTexts(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was refused", "4 calls in 22 steps", "Session SNR 0.75: 1 of 4 calls", `"claim">20<`, "Branch “&lt;tests&gt;”",
+	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "4 calls in 22 steps", "Session SNR 0.75: 1 of 4 calls", `"claim">20<`, "Branch “&lt;tests&gt;”",
 		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", ", failed<", ": would delete", ">10 of ", " claimed<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)
@@ -202,7 +202,7 @@ func TestMissedTip(t *testing.T) {
 	a.to(old, "computing")
 	a.refused++
 	a.send()
-	wantTexts(t, readable(a.site(t).get("/ledger", http.StatusOK)), "Signature 0 refused", "1 out of date")
+	wantTexts(t, readable(a.site(t).get("/ledger", http.StatusOK)), "Signature 0 denied", "1 out of date")
 }
 
 // TestPagesOfALongSession: a later page knows the lanes of branches that began on an earlier one.
@@ -242,7 +242,7 @@ func TestPagesOfALongSession(t *testing.T) {
 		t.Errorf("the page before the second has the lanes %s, want %s", got, want)
 	}
 
-	wantTexts(t, follow(start, "Next refusal"), "132 entries are before", ": would delete")
+	wantTexts(t, follow(start, "Next denial"), "132 entries are before", ": would delete")
 	wantTexts(t, follow(start, "End"), "13 entries are before this page, and 0 after it")
 }
 

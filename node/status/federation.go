@@ -82,7 +82,7 @@ func (rp *Reporter) Outlook() (*wire.Outlook, error) {
 
 	for i := range st.Regions {
 		if r := &st.Regions[i]; r.Certified > 0 && r.Region != rp.Home.Identity.Region {
-			o.Certified = append(o.Certified, wire.CertificateEvent{Region: r.Region, Size: r.Certified})
+			o.Attested = append(o.Attested, wire.CertificateEvent{Region: r.Region, Size: r.Certified})
 		}
 	}
 
@@ -91,10 +91,10 @@ func (rp *Reporter) Outlook() (*wire.Outlook, error) {
 		return nil, err
 	}
 	if size > 0 {
-		o.Certified = append(o.Certified, wire.CertificateEvent{Region: rp.Home.Identity.Region, Size: size})
+		o.Attested = append(o.Attested, wire.CertificateEvent{Region: rp.Home.Identity.Region, Size: size})
 	}
 
-	slices.SortFunc(o.Certified, func(x, y wire.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
+	slices.SortFunc(o.Attested, func(x, y wire.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
 	return o, nil
 }
 
@@ -147,7 +147,7 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 
 		of := regionStatusOf(s, r.Region)
 		of.Voted = r.Voted
-		of.Certified = r.Certified
+		of.Attested = r.Certified
 		of.Waiting = r.Waiting
 		of.Missing = r.Missing
 		of.Refuses = r.Refuses
@@ -186,7 +186,7 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 
 		seal, err := v.SealAt(next - 1)
 		if err == nil {
-			a.Certified, a.Root, a.Time = seal.Size, hex.EncodeToString(seal.Root[:]), outcome.Time(seal.TimeMillis)
+			a.Attested, a.Root, a.Time = seal.Size, hex.EncodeToString(seal.Root[:]), outcome.Time(seal.TimeMillis)
 		}
 		return err
 	})
@@ -364,7 +364,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 			Voters:      sum.Voters,
 			VotersAlive: sum.VotersAlive,
 			RTTMillis:   nearest[name],
-			Certified:   cert.Size,
+			Attested:    cert.Size,
 			Cosigners:   signers[min(1, len(signers)):],
 			Time:        timeOf(cert.Note, time.Now()),
 		}

@@ -11,7 +11,7 @@ import (
 // The values of [Call.Decision].
 const (
 	CallAllowed   = "allowed"   // no rule matched
-	CallStopped   = "stopped"   // by a rule or another check
+	CallDenied    = "denied"    // by a rule or another check
 	CallWaiting   = "waiting"   // for a person's approval; the call did not run
 	CallAsked     = "asked"     // this attempt only asked for an approval; another attempt has the outcome
 	CallApproved  = "approved"  // by a person
@@ -23,7 +23,7 @@ const (
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
 	return []string{
-		CallAllowed, CallStopped, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked, CallUnjudged,
+		CallAllowed, CallDenied, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked, CallUnjudged,
 	}
 }
 
@@ -76,7 +76,7 @@ type Call struct {
 
 	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty while there is none
 	TookMillis int64  `json:"took_ms,omitempty"`
-	Confirmed  bool   `json:"confirmed"`         // a quorum of the regions has checked the call
+	Attested   bool   `json:"attested"`          // a quorum of the regions has checked the call
 	Changed    bool   `json:"changed,omitempty"` // the log of this machine says something else than the proof
 
 	// A call of a model has the tool "model", and an audit of an answer has the tool "audit".
@@ -118,7 +118,7 @@ type AgentCalls struct {
 	AgentID string `json:"agent_id"`
 	Person  string `json:"person,omitempty"`
 	Calls   int64  `json:"calls"`
-	Stopped int64  `json:"stopped"`
+	Denied  int64  `json:"denied"`
 	Waiting int64  `json:"waiting"`
 	Last    string `json:"last"` // time of the newest call
 }

@@ -14,7 +14,7 @@ type Gate string
 
 // The gates. Those up to GateLicense are the way of a session's step.
 const (
-	// GateProof checks signature, form, sender, time, replay, tip and quota: all checks whose refusals make no entry.
+	// GateProof checks signature, form, sender, time, replay, tip and quota: all checks whose denials make no entry.
 	GateProof   Gate = "proof"
 	GateClaims  Gate = "claims" // SNR, Ihsan and the hash of the constitution
 	GateRules   Gate = "rules"
@@ -53,7 +53,7 @@ func (g Gate) Title() string {
 	}[g]
 }
 
-// GateOf returns the gate that refused a proof, or "" if it was accepted.
+// GateOf returns the gate that denied a proof, or "" if it was accepted.
 func GateOf(r *Receipt) Gate {
 	switch {
 	case r.Accepted():
@@ -90,11 +90,11 @@ type Entry struct {
 	Summary  string       `json:"summary,omitempty"`  // what happened, if the entry has no proof
 
 	Receipt *Receipt `json:"receipt,omitempty"` // nil if the entry has no proof
-	Gate    Gate     `json:"gate,omitempty"`    // that refused the proof
+	Gate    Gate     `json:"gate,omitempty"`    // that denied the proof
 	Claims  *Claims  `json:"claims,omitempty"`  // nil if the entry has no proof
 	Sent    *Sent    `json:"sent,omitempty"`    // only for readers and for the agent that signed the proof
 
-	Session  string   `json:"session,omitempty"`  // of a step, also of a refused one
+	Session  string   `json:"session,omitempty"`  // of a step, also of a denied one
 	To       string   `json:"to,omitempty"`       // state that a transition asked for
 	Via      []string `json:"via,omitempty"`      // states through which it goes there
 	Parents  []string `json:"parents,omitempty"`  // heads on which the step builds; the receipt has its own head
@@ -147,7 +147,7 @@ type Entries struct {
 // The values of [EntryQuery.Outcome].
 const (
 	OutcomeAccepted = "accepted"
-	OutcomeRefused  = "refused"
+	OutcomeDenied   = "denied"
 )
 
 // EntryQuery selects entries. A zero field does not restrict the result.
@@ -164,7 +164,7 @@ type EntryQuery struct {
 	Limit        int // 0: 100
 }
 
-// GateCount is the number of proofs in one time step that one gate refused.
+// GateCount is the number of proofs in one time step that one gate denied.
 type GateCount struct {
 	At     string `json:"at"`             // start of the time step
 	Gate   Gate   `json:"gate,omitempty"` // "" for the accepted proofs
@@ -174,7 +174,7 @@ type GateCount struct {
 // GateCounts counts a region's proofs.
 type GateCounts struct {
 	Counts []GateCount `json:"counts"`
-	// Unrecorded counts the refusals of [GateProof] by the name of their code. They make no entry, so these are only
+	// Unrecorded counts the denials of [GateProof] by the name of their code. They make no entry, so these are only
 	// the ones that this node has answered since it started.
 	Unrecorded map[string]int64 `json:"unrecorded"`
 }
@@ -182,9 +182,9 @@ type GateCounts struct {
 // ActiveSession is a session with the counts that only its entries give.
 type ActiveSession struct {
 	Session
-	Refused int64        `json:"refused"` // number of refused steps
-	Newest  int64        `json:"newest"`  // index of its newest entry, refused or not
-	Active  outcome.Time `json:"active"`  // log time of that entry
+	Denied int64        `json:"denied"` // number of denied steps
+	Newest int64        `json:"newest"` // index of its newest entry, denied or not
+	Active outcome.Time `json:"active"` // log time of that entry
 }
 
 // ActiveSessions is one page of sessions, those with the newest entries first.

@@ -40,7 +40,7 @@ const (
 	AlarmRefuses     = "refuses"     // this region refuses to cosign that region's checkpoints
 	AlarmDiverged    = "diverged"    // executing the region's ledger gives another result
 	AlarmCertificate = "certificate" // two certificates of the region contradict each other
-	AlarmForked      = "forked"      // a quorum certified another ledger than the one that this region received
+	AlarmForked      = "forked"      // a quorum attested another ledger than the one that this region received
 )
 
 // AlarmEvent is a problem with a region that needs an operator.
@@ -53,9 +53,9 @@ type AlarmEvent struct {
 
 // Outlook is a node's current knowledge about everything that events report, except receipts.
 type Outlook struct {
-	Certified []CertificateEvent // sorted by region
-	Local     LocalEvent
-	Alarms    []AlarmEvent // only those that have not ended
+	Attested []CertificateEvent // sorted by region
+	Local    LocalEvent
+	Alarms   []AlarmEvent // only those that have not ended
 }
 
 const (

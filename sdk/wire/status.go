@@ -159,13 +159,13 @@ type SealStatus struct {
 	Time   outcome.Time `json:"time"`
 }
 
-// AttestationStatus says how much of the region's ledger is certified.
+// AttestationStatus says how much of the region's ledger is attested.
 type AttestationStatus struct {
-	Certified int64        `json:"certified"`      // number of entries that the newest certificate covers
-	Root      string       `json:"root,omitempty"` // root over these entries
-	Time      outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
-	Waiting   int64        `json:"waiting"`        // number of seals without a certificate
-	Needed    int          `json:"needed"`         // number of cosignatures from other regions that a certificate needs
+	Attested int64        `json:"attested"`       // number of entries that the newest certificate covers
+	Root     string       `json:"root,omitempty"` // root over these entries
+	Time     outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
+	Waiting  int64        `json:"waiting"`        // number of seals without a certificate
+	Needed   int          `json:"needed"`         // number of cosignatures from other regions that a certificate needs
 	// Unsigned says why this node cannot sign for its region. While such a node leads, the region gets no new
 	// certificates.
 	Unsigned string `json:"unsigned,omitempty"`
@@ -196,7 +196,7 @@ type RegionStatus struct {
 	Denied bool `json:"denied,omitempty"`
 
 	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
-	Certified int64  `json:"certified"`           // number of its entries that its newest known certificate covers
+	Attested  int64  `json:"attested"`            // number of its entries that its newest known certificate covers
 	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints that wait for this region's vote
 	Missing   int    `json:"missing,omitempty"`   // number of this region's seals that it has not cosigned
 	Pending   bool   `json:"pending,omitempty"`   // it gets no votes until this region has taken over the locks on it
@@ -300,7 +300,7 @@ type NetworkRegion struct {
 	Alive       int     `json:"alive"`            // voters and members
 	RTTMillis   float64 `json:"rtt_ms,omitempty"` // to the nearest of its connected nodes
 	// number of entries that the certificate covers; 0: there is none
-	Certified int64        `json:"certified"`
+	Attested  int64        `json:"attested"`
 	Time      outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
 	Cosigners []string     `json:"cosigners"`      // other regions that signed the certificate
 }

@@ -80,7 +80,7 @@ type Problem struct {
 	Status   int       `json:"status"`             // HTTP status
 	Detail   string    `json:"detail,omitempty"`   // what is wrong, and what to do
 	Instance string    `json:"instance,omitempty"` // URN with the request's id, which is also in the node's log
-	Code     *pci.Code `json:"code,omitempty"`     // reject code, if a gate refused the proof
+	Code     *pci.Code `json:"code,omitempty"`     // reject code, if a gate denied the proof
 	Name     string    `json:"name,omitempty"`     // name of the code
 	// with status 412: the position in the request is from another generation
 	Restored *Restored `json:"restored,omitempty"`

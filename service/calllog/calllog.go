@@ -184,12 +184,12 @@ func decision(call *client.Call, line *store.LogLine) string {
 	case line.Decision == effect.Ask:
 		return client.CallWaiting
 	case line.Decision == effect.Deny:
-		return client.CallStopped
+		return client.CallDenied
 	case line.Result == store.ResultUnknown && call.Decision == client.CallWaiting:
 		// The CLI asked, and then no result came, so the user said no.
-		return client.CallStopped
+		return client.CallDenied
 	case didNotRun && call.Decision != client.CallObserved:
-		return client.CallStopped
+		return client.CallDenied
 	case line.At != "":
 		return client.CallUnchecked
 	}

@@ -20,14 +20,14 @@ import (
 // Details is what is known about one call.
 type Details struct {
 	*client.Call
-	Input       json.RawMessage `json:"input,omitempty"`      // as the agent CLI sent it, without secrets
-	Declared    json.RawMessage `json:"declared,omitempty"`   // the tool's declaration, if it has one
-	Definition  string          `json:"definition,omitempty"` // digest of the tool's definition
-	Why         string          `json:"why,omitempty"`        // why a request went to its backend
-	Failure     string          `json:"failure,omitempty"`    // why the model gave no answer
-	ConfirmedBy []string        `json:"confirmed_by"`         // names of regions
-	Regions     int             `json:"regions"`              // in the federation; 0 if no node was asked
-	Earlier     bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
+	Input      json.RawMessage `json:"input,omitempty"`      // as the agent CLI sent it, without secrets
+	Declared   json.RawMessage `json:"declared,omitempty"`   // the tool's declaration, if it has one
+	Definition string          `json:"definition,omitempty"` // digest of the tool's definition
+	Why        string          `json:"why,omitempty"`        // why a request went to its backend
+	Failure    string          `json:"failure,omitempty"`    // why the model gave no answer
+	AttestedBy []string        `json:"attested_by"`          // names of regions
+	Regions    int             `json:"regions"`              // in the federation; 0 if no node was asked
+	Earlier    bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
 
 	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
 	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
@@ -93,8 +93,8 @@ func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
 	if err == nil {
 		if found := certificate.VerifyBundle(text, doc); found.Valid() {
 			own := found.Checkpoint.Region()
-			d.ConfirmedBy = append([]string{own}, found.Cosigners...)
-			d.Confirmed = len(found.Cosigners) > 0
+			d.AttestedBy = append([]string{own}, found.Cosigners...)
+			d.Attested = len(found.Cosigners) > 0
 			d.compare(found.Entry, doc)
 		}
 	}

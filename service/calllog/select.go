@@ -27,7 +27,7 @@ func (f *Filter) selects(c *client.Call) bool {
 	if f.Folder != "" && c.Folder != f.Folder && !strings.HasPrefix(c.Folder, strings.TrimSuffix(f.Folder, "/")+"/") {
 		return false
 	}
-	if f.Denied && c.Decision != client.CallStopped && c.Decision != client.CallWaiting {
+	if f.Denied && c.Decision != client.CallDenied && c.Decision != client.CallWaiting {
 		return false
 	}
 	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)

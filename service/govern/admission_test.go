@@ -243,7 +243,7 @@ func TestAConstitutionThatNoRecordPassesDeniesCalls(t *testing.T) {
 			if tokens, denied := tokensIn(ledger(t, n)), tryCall(t, h); tokens != answerTokens || denied != "" {
 				t.Errorf("under a milder one, the ledger has %d tokens, and a call gets %q", tokens, denied)
 			}
-			if got := listed(t, h); strings.Count(got, client.CallStopped) != 2 || len(strings.Fields(got)) != 3 {
+			if got := listed(t, h); strings.Count(got, client.CallDenied) != 2 || len(strings.Fields(got)) != 3 {
 				t.Errorf("the region lists %q, want two stopped calls and the one that ran", got)
 			}
 		})

@@ -153,8 +153,8 @@ func grant(
 	case unregistered && r.Code == pci.RejectRoleViolation:
 		return "", fmt.Errorf("region %s does not know your key for approvals yet: `bizra join` shows the command that an operator must run", region)
 	case r.Reason == "approves-another-owner":
-		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: `bizra join` shows the command that an operator must run", operate.ErrRefused)
+		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: `bizra join` shows the command that an operator must run", operate.ErrDenied)
 	}
 
-	return "", fmt.Errorf("the approval was %w: %w", operate.ErrRefused, r.Err())
+	return "", fmt.Errorf("the approval was %w: %w", operate.ErrDenied, r.Err())
 }

@@ -121,7 +121,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 		return &Stored{Waiting: w.ID}, g.Approvals().HoldRequest(w)
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused || asks {
-		err = errors.Join(fmt.Errorf("the region refused the memory: %w", err), g.Approvals().DropRequest(w))
+		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), g.Approvals().DropRequest(w))
 	}
 	return nil, err
 }

@@ -37,7 +37,7 @@ func (t *table) answer(r *Report) {
 
 	t.linef("")
 	t.timing("commit", r.timing("commit"), "after a proof")
-	t.timing("certified", r.timing("certificate"), "after a checkpoint")
+	t.timing("attested", r.timing("certificate"), "after a checkpoint")
 	t.timing("every node", r.timing("every node"), "after a certificate")
 	t.section("promises", "%s", r.invariantSummary())
 	t.section("cost", "%s", r.cost())

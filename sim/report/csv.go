@@ -104,7 +104,7 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		add(of, "submitted", float64(p.Submitted))
 		add(of, "committed", float64(p.Committed))
 		add(of, "attested", float64(p.Attested))
-		add(of, "refused", float64(p.Refused))
+		add(of, "denied", float64(p.Denied))
 		add(of, "failed", float64(p.Failed))
 		add(of, "ignored", float64(p.Ignored))
 		add(of, "bad", float64(p.Bad))
@@ -139,8 +139,8 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		}
 	}
 
-	for _, gate := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
-		add("refused_by_gate", gate, float64(r.RefusedByGate[gate]))
+	for _, gate := range slices.Sorted(maps.Keys(r.DeniedByGate)) {
+		add("denied_by_gate", gate, float64(r.DeniedByGate[gate]))
 	}
 
 	if r.FatePassRate != nil {

@@ -7,7 +7,7 @@ import (
 
 func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
 	r := &Report{
-		RefusedByGate: map[string]int{
+		DeniedByGate: map[string]int{
 			"budget":       1,
 			"fate":         0,
 			"head":         2,

@@ -58,9 +58,9 @@ func (r *Report) HTML(w io.Writer) error {
 		d.Verdicts[x.Verdict]++
 	}
 
-	d.Refusals = r.refusalsByGate()
-	for _, g := range d.Refusals {
-		d.RefusedMost = max(d.RefusedMost, g.Proofs)
+	d.Denials = r.refusalsByGate()
+	for _, g := range d.Denials {
+		d.DeniedMost = max(d.DeniedMost, g.Proofs)
 	}
 
 	d.drawSpread()
@@ -92,7 +92,7 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 	}
 
 	sums := map[wire.Gate]int{}
-	for check, n := range r.RefusedByGate {
+	for check, n := range r.DeniedByGate {
 		sums[cmp.Or(gateOf[check], wire.Gate(check))] += n
 	}
 
@@ -109,10 +109,10 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 // drawn is a report with its drawings, for the template.
 type drawn struct {
 	*Report
-	Verdicts    map[string]int // number of targets
-	Refusals    []gateRefusals
-	RefusedMost int
-	Plots       map[string]*plot
+	Verdicts   map[string]int // number of targets
+	Denials    []gateRefusals
+	DeniedMost int
+	Plots      map[string]*plot
 
 	Origin place
 	Dots   []place // the earliest first
@@ -325,8 +325,8 @@ func (d *drawn) drawTimeline() {
 	}
 
 	p := d.Proofs
-	text := sprintf("%d submitted: %d committed, %d refused, %d without an answer. %d attested.",
-		p.Submitted, p.Committed, p.Refused, p.Failed, p.Attested)
+	text := sprintf("%d submitted: %d committed, %d denied, %d without an answer. %d attested.",
+		p.Submitted, p.Committed, p.Denied, p.Failed, p.Attested)
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")

@@ -45,8 +45,8 @@ type Report struct {
 	Lies            []Lie  `json:"lies"`
 	ByzantineProofs Proofs `json:"liar_proofs,omitzero"`
 
-	Proofs        Proofs         `json:"proofs"`
-	RefusedByGate map[string]int `json:"refused_by_gate"`
+	Proofs       Proofs         `json:"proofs"`
+	DeniedByGate map[string]int `json:"denied_by_gate"`
 	// FatePassRate is the share, from 0 to 1, of the transitions that were meant to pass and did pass FATE; nil without
 	// any.
 	FatePassRate *float64 `json:"fate_pass_rate"`
@@ -167,7 +167,7 @@ type Proofs struct {
 	Submitted int `json:"submitted"`
 	Committed int `json:"committed"`         // acknowledged by their region
 	Attested  int `json:"attested"`          // committed and covered by a certificate
-	Refused   int `json:"refused"`           // by a gate
+	Denied    int `json:"denied"`            // by a gate
 	Failed    int `json:"failed"`            // no answer in time; the agent then submits it again
 	Ignored   int `json:"ignored,omitempty"` // answered by a region that had begun to lie
 	Bad       int `json:"bad"`               // made to fail one gate

@@ -39,14 +39,14 @@ func full() *Report {
 			Submitted:   2000,
 			Committed:   1999,
 			Attested:    1999,
-			Refused:     1,
+			Denied:      1,
 			Bad:         1,
 			Transitions: 1600,
 			Licensed:    360,
 			Sessions:    170,
 			Trades:      200,
 		},
-		RefusedByGate:  map[string]int{"budget": 1, "fate": 0},
+		DeniedByGate:   map[string]int{"budget": 1, "fate": 0},
 		FatePassRate:   new(0.995),
 		Gini:           new(0.312),
 		Working:        Working{Regions: 20, AtOnce: 1, Share: 0.01},
@@ -321,7 +321,7 @@ func TestPlaces(t *testing.T) {
 // TestSummary checks the first sentence and the verdicts, and that every format has them.
 func TestSummary(t *testing.T) {
 	t.Parallel()
-	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, refused all 2 bad ones and lost none."
+	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, denied all 2 bad ones and lost none."
 	lie := Lie{Regions: []string{"r007"}, Did: "rewrote history", At: 10, CertificatesAfter: 1}
 	for name, c := range map[string]struct {
 		change           func(*Report)
@@ -367,7 +367,7 @@ func TestSummary(t *testing.T) {
 		r.Violations, r.Broken, r.Findings, r.Faults, r.Invariants[1].Violations = 0, nil, nil, nil, 0
 		r.FatePassRate = new(1.0)
 		r.Proofs.Bad = 2
-		r.Proofs.Refused = 2
+		r.Proofs.Denied = 2
 		c.change(r)
 		var verdicts string
 		for _, x := range r.Targets() {
@@ -429,7 +429,7 @@ func TestJSON(t *testing.T) {
 		"wall_seconds":    "100.5",
 		"peak_rss_bytes":  "4294967296",
 		"violations":      "1",
-		"refused_by_gate": `{"budget":1,"fate":0}`,
+		"denied_by_gate":  `{"budget":1,"fate":0}`,
 		"fate_pass_rate":  "0.995",
 		"gini":            "0.312",
 		"regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,

@@ -54,7 +54,7 @@ func (r *Report) Summary() string {
 	}
 	did := []string{sprintf("attested %s %s proofs", share(p.Attested, p.Committed), kind)}
 	if p.Bad > 0 {
-		did = append(did, sprintf("refused %s bad ones", share(p.Refused, p.Bad)))
+		did = append(did, sprintf("denied %s bad ones", share(p.Denied, p.Bad)))
 	}
 	if r.status("survive") == StatusHeld {
 		did = append(did, "lost none")
@@ -334,7 +334,7 @@ func (r *Report) giniTarget() Target {
 		Value:    min(1, *r.Gini/scale),
 		Goal:     giniMost / scale,
 		GoalText: "at most 0.35",
-		Note:     r.refusals("gini", "The market refused %s for exceeding the limit.", "trade"),
+		Note:     r.refusals("gini", "The market denied %s for exceeding the limit.", "trade"),
 	}
 	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
 		t.Verdict = Missed
@@ -367,7 +367,7 @@ func (r *Report) fateTarget() Target {
 		Value:    *r.FatePassRate,
 		Goal:     1,
 		GoalText: "100 %",
-		Note:     r.refusals("fate", "FATE refused %s made to fail it.", "step"),
+		Note:     r.refusals("fate", "FATE denied %s made to fail it.", "step"),
 	}
 	if *r.FatePassRate < 1 {
 		t.Verdict = Missed
@@ -378,10 +378,10 @@ func (r *Report) fateTarget() Target {
 
 // refusals says how often a gate refused a proof, if it did.
 func (r *Report) refusals(gate, format, noun string) string {
-	if r.RefusedByGate[gate] == 0 {
+	if r.DeniedByGate[gate] == 0 {
 		return ""
 	}
-	return sprintf(format, count(r.RefusedByGate[gate], noun))
+	return sprintf(format, count(r.DeniedByGate[gate], noun))
 }
 
 // count returns "1 node" or "10,000 nodes".

@@ -113,9 +113,9 @@ func (t *table) head(r *Report) {
 func (t *table) work(r *Report) {
 	p := r.Proofs
 	t.linef("")
-	t.section("proofs", "%d submitted, %d committed, %d refused, %d without an answer; "+
+	t.section("proofs", "%d submitted, %d committed, %d denied, %d without an answer; "+
 		"%d\u00a0attested by %d certificates", p.Submitted,
-		p.Committed, p.Refused, p.Failed, p.Attested, r.Certificates)
+		p.Committed, p.Denied, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
 		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
@@ -124,11 +124,11 @@ func (t *table) work(r *Report) {
 		"such as openings of sessions",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
-	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
-		gates = append(gates, sprintf("%s\u00a0%d", name, r.RefusedByGate[name]))
+	for _, name := range slices.Sorted(maps.Keys(r.DeniedByGate)) {
+		gates = append(gates, sprintf("%s\u00a0%d", name, r.DeniedByGate[name]))
 	}
 
-	t.section("refused", "%d proofs were made to fail one gate each. Refusals by gate:", p.Bad)
+	t.section("denied", "%d proofs were made to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
 	t.section("FATE", "pass rate: %s, of the transitions that were meant to pass", r.fatePassRate())
 	t.section("Gini", "%s, the highest among the markets with work; the limit is %.2f", r.gini(), giniMost)
@@ -136,9 +136,9 @@ func (t *table) work(r *Report) {
 
 func (r *Report) byzantineProofs() string {
 	p := r.ByzantineProofs
-	return sprintf("%d submitted: %d committed and %d refused before the lie, %d answers ignored after it, "+
+	return sprintf("%d submitted: %d committed and %d denied before the lie, %d answers ignored after it, "+
 		"%d without an answer. %d attested.",
-		p.Submitted, p.Committed, p.Refused, p.Ignored, p.Failed, p.Attested)
+		p.Submitted, p.Committed, p.Denied, p.Ignored, p.Failed, p.Attested)
 }
 
 const notMeasured = "not measured"
@@ -312,8 +312,8 @@ func (t *table) verdict(run *Report) {
 		t.section("result", "%d promises held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every promise held: %d proofs attested, %d bad ones refused",
-			run.Proofs.Attested, run.Proofs.Refused)
+		t.section("result", "every promise held: %d proofs attested, %d bad ones denied",
+			run.Proofs.Attested, run.Proofs.Denied)
 	}
 }
 

@@ -77,7 +77,7 @@ func (p *Proofs) add(other Proofs) {
 	p.Submitted += other.Submitted
 	p.Committed += other.Committed
 	p.Attested += other.Attested
-	p.Refused += other.Refused
+	p.Denied += other.Denied
 	p.Failed += other.Failed
 	p.Ignored += other.Ignored
 	p.Bad += other.Bad
@@ -99,8 +99,8 @@ func (r *Report) Add(other *Report) {
 	r.Certificates += other.Certificates
 	r.Working.Regions += other.Working.Regions
 	r.Working.AtOnce += other.Working.AtOnce
-	for gate := range r.RefusedByGate {
-		r.RefusedByGate[gate] += other.RefusedByGate[gate]
+	for gate := range r.DeniedByGate {
+		r.DeniedByGate[gate] += other.DeniedByGate[gate]
 	}
 
 	if other.FatePassRate != nil && r.FatePassRate != nil {

@@ -93,7 +93,7 @@ func (r *Runs) Measure(ctx context.Context, level string, notef func(format stri
 			return err
 		}
 
-		notef("  all %d proofs were certified within %.0f ms; a voter needs %.2f cores",
+		notef("  all %d proofs were attested within %.0f ms; a voter needs %.2f cores",
 			run.Accepted, run.AttestedMS.Max, voterCosts(*run).Cores)
 		runs = append(runs, *run)
 	}

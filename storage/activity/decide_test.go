@@ -21,8 +21,8 @@ func TestOnlyJudgedCallsAreAllowed(t *testing.T) {
 		{session.Suspended, `{}`, wire.CallUnjudged},
 		{session.Suspended, `{"approval":"click"}`, wire.CallUnjudged},
 		{session.Suspended, `{"meta":{"result":"done"}}`, wire.CallUnjudged},
-		{session.Suspended, `{"meta":{"result":"refused"}}`, wire.CallStopped},
-		{session.Suspended, `{"meta":{"verdict":"withheld"}}`, wire.CallStopped},
+		{session.Suspended, `{"meta":{"result":"refused"}}`, wire.CallDenied},
+		{session.Suspended, `{"meta":{"verdict":"withheld"}}`, wire.CallDenied},
 		{session.Suspended, `{"meta":{"verdict":"allowed"}}`, wire.CallObserved},
 	} {
 		data, err := pci.Parse([]byte(c.data), pci.Limits{})

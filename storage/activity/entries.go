@@ -25,7 +25,7 @@ const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
 CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
 CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, PRIMARY KEY (slot, gate)) WITHOUT ROWID; -- proofs of five minutes
-CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, active INTEGER NOT NULL, refused INTEGER NOT NULL);
+CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, active INTEGER NOT NULL, denied INTEGER NOT NULL);
 `
 
 // Keys returns an entry with only the members that the index needs.
@@ -110,7 +110,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 			s.Newest = e.Index
 			s.Active = e.Time
 			if gate != "" {
-				s.Refused++
+				s.Denied++
 			}
 			sessions[e.Session] = s
 		}
@@ -128,14 +128,14 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	}
 
 	for id, s := range sessions {
-		w.exec(`UPDATE sessions SET newest = ?, active = ?, refused = refused + ? WHERE id = ?`, s.Newest, int64(s.Active), s.Refused, id)
+		w.exec(`UPDATE sessions SET newest = ?, active = ?, denied = denied + ? WHERE id = ?`, s.Newest, int64(s.Active), s.Denied, id)
 	}
 }
 
 // newestEntries merges one page of each class.
 const newestEntries = `SELECT value FROM classes c CROSS JOIN json_each((SELECT json_group_array(entry) FROM (
 		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class AND entry >= ?2 AND entry < ?3 ORDER BY entry DESC LIMIT ?4)))
-	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'refused')) ORDER BY value DESC LIMIT ?4`
+	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied')) ORDER BY value DESC LIMIT ?4`
 
 // Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The
 // caller must translate Since, Until and Search into the other fields.
@@ -167,6 +167,6 @@ func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int
 	} else if id != "" {
 		only = "id = ?1"
 	}
-	return search(ctx, x, `SELECT id, newest, active, refused FROM sessions WHERE `+only+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`, []any{id, before, limit},
-		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Refused} })
+	return search(ctx, x, `SELECT id, newest, active, denied FROM sessions WHERE `+only+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`, []any{id, before, limit},
+		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Denied} })
 }

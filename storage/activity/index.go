@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 15               // version of the tables; an index with another one is rebuilt
+	formVersion   = 16               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second

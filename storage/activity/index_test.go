@@ -52,7 +52,7 @@ func fill(t testing.TB, x *activity.Index, from, to int) {
 				Effects:  []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 			}}
 			if i%10 == 0 {
-				r.Decision, r.Rule = client.CallStopped, "home-or-system"
+				r.Decision, r.Rule = client.CallDenied, "home-or-system"
 			}
 			if i%100 == 0 {
 				r.Effects = []effect.Effect{
@@ -81,7 +81,7 @@ func TestFilters(t *testing.T) {
 		count int      // of a page
 	}{
 		{"all", client.ActivityQuery{}, []string{"999", "998"}, 100},
-		{"decision", client.ActivityQuery{Decision: client.CallStopped, Limit: 3}, []string{"990", "980", "970"}, 3},
+		{"decision", client.ActivityQuery{Decision: client.CallDenied, Limit: 3}, []string{"990", "980", "970"}, 3},
 		{"effect", client.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
 		{
 			"effect and agent",
@@ -122,7 +122,7 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 1000)
 	seen := 0
-	q := client.ActivityQuery{Decision: client.CallStopped, Limit: 7}
+	q := client.ActivityQuery{Decision: client.CallDenied, Limit: 7}
 	for {
 		a, err := x.List(t.Context(), q)
 		if err != nil {
@@ -172,13 +172,13 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		sum[c.Decision] += c.Calls
 	}
 
-	if sum[client.CallAllowed] != 17 || sum[client.CallStopped] != 2 || sum[client.CallWaiting] != 1 {
-		t.Errorf("counted %v; want 17 allowed, 2 stopped, 1 waiting", sum)
+	if sum[client.CallAllowed] != 17 || sum[client.CallDenied] != 2 || sum[client.CallWaiting] != 1 {
+		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
 	agents, err := x.Agents(t.Context(), client.ActivityQuery{Effect: "production"})
-	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Stopped != 1 {
-		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one stopped call", agents, err)
+	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Denied != 1 {
+		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one denied call", agents, err)
 	}
 }
 
@@ -223,14 +223,14 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	add(now.Add(-2*time.Minute), "ada", "b", first)
 	add(now.Add(-time.Minute), "ada", "c", other)
 	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
-	expect("repeated", "m waiting, c waiting, b waiting, a stopped, old stopped")
+	expect("repeated", "m waiting, c waiting, b waiting, a denied, old denied")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Grant("ada", first, func(r *activity.Row) { r.Decision = client.CallApproved })
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	expect("approved", "m waiting, c waiting, b approved, a stopped, old stopped")
+	expect("approved", "m waiting, c waiting, b approved, a denied, old denied")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Add(now.Add(time.Minute), &activity.Row{
 			Record: "d",
@@ -241,7 +241,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a stopped, old stopped")
+	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a denied, old denied")
 }
 
 // TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
@@ -286,7 +286,7 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	var err error
-	for _, q := range []client.ActivityQuery{{Text: "shop77"}, {}, {Decision: client.CallStopped}} {
+	for _, q := range []client.ActivityQuery{{Text: "shop77"}, {}, {Decision: client.CallDenied}} {
 		if _, err = other.List(t.Context(), q); err != nil {
 			break
 		}
@@ -342,13 +342,13 @@ func BenchmarkMillionCalls(b *testing.B) {
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
 	for name, q := range map[string]client.ActivityQuery{
 		"all":                    {},
-		"stopped":                {Decision: client.CallStopped},
+		"denied":                 {Decision: client.CallDenied},
 		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},
 		"rare word":              {Text: "shop777"},
 		"common words":           {Text: "test run", Decision: client.CallAllowed},
 		"session":                {Session: "s500"},
-		"nothing":                {Effect: "secret", Decision: client.CallStopped},
-		"old":                    {Until: noon.Add(time.Hour), Decision: client.CallStopped},
+		"nothing":                {Effect: "secret", Decision: client.CallDenied},
+		"old":                    {Until: noon.Add(time.Hour), Decision: client.CallDenied},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

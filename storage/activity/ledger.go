@@ -333,7 +333,7 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	case actionName == action.ApprovalEnd:
 		return w.Answer(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			if r.Entry != nil && *r.Entry < e.Index { // the log of this machine may have a later attempt already
-				r.Decision = wire.CallStopped
+				r.Decision = wire.CallDenied
 				r.Approve = ""
 			}
 		})
@@ -442,7 +442,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	if r.Decision == wire.CallWaiting {
 		r.Awaits = meta.Awaits
 	}
-	if to == session.Computing && receipt.Code == pci.Success && r.Decision != wire.CallStopped {
+	if to == session.Computing && receipt.Code == pci.Success && r.Decision != wire.CallDenied {
 		r.Head = receipt.Head
 		if receipt.Ruling != nil && receipt.Ruling.Approval == outcome.ApprovalSigned {
 			r.Used = text(data, "approval")
@@ -486,7 +486,7 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision = wire.CallObserved
 		r.Rule = cmp.Or(r.Rule, receipt.Reason)
 	case receipt.Code != pci.Success:
-		r.Decision, r.Message = wire.CallStopped, receipt.Message()
+		r.Decision, r.Message = wire.CallDenied, receipt.Message()
 		if ruling != nil && ruling.Verdict == effect.Ask {
 			r.Decision = wire.CallWaiting
 			if meta.Repeats != "" { // the first attempt waits
@@ -497,7 +497,7 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 			r.Rule, r.Gate = receipt.Reason, wire.GateOf(receipt.Public(0))
 		}
 	case verdict == wire.VerdictDenied:
-		r.Decision, r.Rule = wire.CallStopped, meta.Rule
+		r.Decision, r.Rule = wire.CallDenied, meta.Rule
 	case ruling != nil && ruling.Approval != "":
 		r.Decision = wire.CallApproved
 		r.Approver = ruling.Approver
@@ -506,9 +506,9 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 			r.Approver = outcome.ApprovalClick
 		}
 	case to == session.Suspended && verdict == wire.VerdictWithheld:
-		r.Decision, r.Message = wire.CallStopped, meta.Fault
+		r.Decision, r.Message = wire.CallDenied, meta.Fault
 	case to == session.Suspended && verdict == "" && (r.Result == "refused" || r.Result == "blocked"):
-		r.Decision = wire.CallStopped
+		r.Decision = wire.CallDenied
 	case to == session.Suspended && verdict != "":
 		r.Decision, r.Rule = wire.CallObserved, meta.Rule
 	case to != session.Computing && len(r.Effects) > 0: // accepted, but the rules were not applied
@@ -580,7 +580,7 @@ func (r *Row) addProof(of *Row) {
 
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
 	r.Standing = of.Standing
-	if of.Decision == wire.CallStopped && r.Decision == wire.CallAllowed { // the region refused the call for a reason that the hook did not know
+	if of.Decision == wire.CallDenied && r.Decision == wire.CallAllowed { // the region refused the call for a reason that the hook did not know
 		r.Decision = of.Decision
 		r.Rule = of.Rule
 		r.Gate = of.Gate

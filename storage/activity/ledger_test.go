@@ -80,7 +80,7 @@ func TestCallsOfALedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := []string{"waiting uncommitted-work", "stopped home-or-system", "allowed  failed", "allowed  done"}
+	want := []string{"waiting uncommitted-work", "denied home-or-system", "allowed  failed", "allowed  done"}
 	expect(t, c, want)
 	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
 	if err != nil || len(scores) != 1 || scores[0].Steps < 2 || scores[0].Composite < 0.9 || scores[0].Composite > 1 || scores[0].Belief <= 0 {
@@ -223,7 +223,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 		"meta":           map[string]any{"description": "A call of a test.", "person": "ada"},
 	})
 
-	expect(t, c, []string{"stopped home-or-system"})
+	expect(t, c, []string{"denied home-or-system"})
 	if a, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
@@ -256,7 +256,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 			row := &activity.Row{
 				Record: id,
 				Line:   activity.LineKey(at, id),
-				Call:   client.Call{AgentID: agentID, Decision: client.CallStopped, Rule: id},
+				Call:   client.Call{AgentID: agentID, Decision: client.CallDenied, Rule: id},
 			}
 			return errors.Join(w.Add(ran, row), w.JoinProof(id))
 		}); err != nil {
@@ -295,14 +295,14 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	readLine("line-first", signer.AgentID)
 	prove("line-first")
 	prove("proof-first")
-	expect(t, c, []string{"stopped home-or-system", "stopped line-first"})
+	expect(t, c, []string{"denied home-or-system", "denied line-first"})
 	readLine("proof-first", signer.AgentID)
-	expect(t, c, []string{"stopped proof-first", "stopped line-first"})
+	expect(t, c, []string{"denied proof-first", "denied line-first"})
 
 	readLine("of-another-agent", "bob.codex")
 	prove("of-another-agent")
 	expect(t, c, []string{
-		"stopped home-or-system", "stopped of-another-agent", "stopped proof-first", "stopped line-first",
+		"denied home-or-system", "denied of-another-agent", "denied proof-first", "denied line-first",
 	})
 }
 
@@ -323,7 +323,7 @@ func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
 			Line:   line,
 			Call:   client.Call{AgentID: "ada.codex", Decision: client.CallAllowed},
 		}
-		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, client.CallStopped)), w.JoinProof("id"),
+		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, client.CallDenied)), w.JoinProof("id"),
 			w.Add(noon, proof(2, client.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
 	}); err != nil {
 		t.Fatal(err)

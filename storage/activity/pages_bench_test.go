@@ -86,7 +86,7 @@ func BenchmarkPages(b *testing.B) {
 	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n",
 		size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))
 	for _, path := range []string{
-		"/ledger", "/ledger?outcome=refused", "/ledger?agent=agent3&gate=claims",
+		"/ledger", "/ledger?outcome=denied", "/ledger?agent=agent3&gate=claims",
 		"/ledger?agent=agent3&action=market.issue",
 		"/ledger?agent=agent3&session=long", fmt.Sprint("/ledger/", size/2), "/sessions", "/sessions/long",
 		"/governance", "/market", "/network", "/activity",

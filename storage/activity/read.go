@@ -204,11 +204,11 @@ const countedMax = 100_000 // calls, for a list of agents
 // 100,000 calls.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)
-	return search(ctx, x, `SELECT a.agent, n, stopped, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
-			SELECT agent, count(*) AS n, sum(decision = 'stopped') AS stopped, sum(decision = 'waiting') AS waiting, max(ran) AS newest
+	return search(ctx, x, `SELECT a.agent, n, denied, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
+			SELECT agent, count(*) AS n, sum(decision = 'denied') AS denied, sum(decision = 'waiting') AS waiting, max(ran) AS newest
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
-		return []any{&a.AgentID, &a.Calls, &a.Stopped, &a.Waiting, &a.Person, &a.Last}
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, &a.Person, &a.Last}
 	})
 }
 

@@ -197,7 +197,7 @@ func (w *Writer) otherHalf(r *Row) *Row {
 		return nil
 	}
 	other := w.find(sameLine, r.Line, r.AgentID, r.Entry != nil)
-	if other == nil || (other.Decision == wire.CallStopped) != (r.Decision == wire.CallStopped) {
+	if other == nil || (other.Decision == wire.CallDenied) != (r.Decision == wire.CallDenied) {
 		return nil
 	}
 	return other
@@ -236,7 +236,7 @@ func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 
 // endWait ends the wait of an attempt. One that a person approved does not count as stopped.
 func endWait(r *Row) {
-	r.Decision = wire.CallStopped
+	r.Decision = wire.CallDenied
 	if r.Granted {
 		r.Decision = wire.CallAsked
 	}

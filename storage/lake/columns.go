@@ -65,7 +65,7 @@ func (r row) addProof(e *fsm.Entry) {
 	data := e.Envelope.Payload.Data
 	meta := wire.ReadCallMeta(data)
 	accepted := o.Code == pci.Success
-	r["action"], r["outcome"], r["ihsan"], r["snr"] = actionName, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
+	r["action"], r["outcome"], r["ihsan"], r["snr"] = actionName, wire.OutcomeDenied, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}

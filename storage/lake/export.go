@@ -65,14 +65,14 @@ type Config struct {
 
 // Report describes a table.
 type Report struct {
-	Origin    string
-	Location  string
-	Entries   int64
-	New       int64 // entries that this export added
-	Certified int64 // entries under the source's newest certificate
-	Root      tlog.Hash
-	LogTime   time.Time // of the last entry
-	Digest    string    // of the federation document in force there
+	Origin   string
+	Location string
+	Entries  int64
+	New      int64 // entries that this export added
+	Attested int64 // entries under the source's newest certificate
+	Root     tlog.Hash
+	LogTime  time.Time // of the last entry
+	Digest   string    // of the federation document in force there
 }
 
 func (r *Report) describe(t *table.Table, has signed) {
@@ -108,15 +108,15 @@ func Follow(
 	defer m.Unregister()
 
 	entries := m.Gauge("entries", "Entries in the table.")
-	certified := m.Gauge("certified_entries", "Entries under the newest certificate of the node.")
+	certified := m.Gauge("attested_entries", "Entries under the newest certificate of the node.")
 	success := m.Gauge("last_success_timestamp_seconds", "When an export last committed, or found the table up to date.")
 	failures := m.Counter("failures_total", "Exports that failed.")
 	for {
 		var added int64
 		x := export{Config: cfg, advanced: func(r Report) {
 			entries.Set(float64(r.Entries))
-			certified.Set(float64(r.Certified))
-			if r.New > added || r.Entries == r.Certified {
+			certified.Set(float64(r.Attested))
+			if r.New > added || r.Entries == r.Attested {
 				added = r.New
 				success.SetToCurrentTime()
 			}
@@ -181,7 +181,7 @@ func (x *export) attempt(ctx context.Context) (err error) {
 		return err
 	}
 
-	x.report.Certified = x.head.Size
+	x.report.Attested = x.head.Size
 	x.report.describe(t, x.has)
 	if err := x.head.continues(ctx, x.Source, x.has); err != nil {
 		return err

@@ -31,7 +31,7 @@ func TestExportAppends(t *testing.T) {
 	wantExport(t, cfg, 266, 266)
 	wantExport(t, cfg, 266, 0)
 	s.grow(5)
-	if r, err := Verify(t.Context(), cfg, s.name()); err != nil || r.Entries != 266 || r.Certified != 271 {
+	if r, err := Verify(t.Context(), cfg, s.name()); err != nil || r.Entries != 266 || r.Attested != 271 {
 		t.Fatalf("a table that is 5 entries behind: %+v, %v", r, err)
 	}
 	wantExport(t, cfg, 271, 5)
@@ -220,14 +220,14 @@ func TestFollow(t *testing.T) {
 		for _, f := range must(registry.Gather()) {
 			m[f.GetName()] = f.GetMetric()[0].GetGauge().GetValue() + f.GetMetric()[0].GetCounter().GetValue()
 		}
-		got = append(got, fmt.Sprint(m["bizra_lake_entries"], m["bizra_lake_certified_entries"], m["bizra_lake_failures_total"], m["bizra_lake_last_success_timestamp_seconds"] > 0, err))
+		got = append(got, fmt.Sprint(m["bizra_lake_entries"], m["bizra_lake_attested_entries"], m["bizra_lake_failures_total"], m["bizra_lake_last_success_timestamp_seconds"] > 0, err))
 		steps[len(got)-1]()
 	})
 	want := []string{
 		"0 0 1 false the node is down", "11 11 1 true <nil>", "11 11 2 true the node is down", "16 16 2 true <nil>",
 	}
 	if err != nil || !slices.Equal(got, want) {
-		t.Fatalf("entries, certified, failures, success and error of each export:\n%q, %v\nwant %q", got, err, want)
+		t.Fatalf("entries, attested, failures, success and error of each export:\n%q, %v\nwant %q", got, err, want)
 	}
 
 	refusal := &client.Problem{Status: 401}
@@ -293,7 +293,7 @@ func TestColumns(t *testing.T) {
 		4: {
 			"agent":   "ada",
 			"session": "work",
-			"outcome": "refused",
+			"outcome": "denied",
 			"rule":    "production",
 			"effects": []string{"delete data remote production"},
 			"labels":  []string{"production"},
@@ -334,7 +334,7 @@ func TestColumns(t *testing.T) {
 	refused := must(fsm.ParseEntry([]byte(rows[6]["entry"].(string))))
 	refused.Outcome.Code = 10
 	if r := rowOf(refused, ""); r["cost"] != nil || r["model"] != "small" {
-		t.Errorf("a refused answer has the model %v and the cost %v, want a model without a cost",
+		t.Errorf("a denied answer has the model %v and the cost %v, want a model without a cost",
 			r["model"], r["cost"])
 	}
 }

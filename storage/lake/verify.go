@@ -84,7 +84,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 		return r, err
 	}
 
-	r.Certified = head.Size
+	r.Attested = head.Size
 	return r, head.continues(ctx, v.Source, v.has)
 }
 
@@ -129,7 +129,7 @@ func (v *verifier) locate(ctx context.Context) (err error) {
 		err = errors.Join(err, fmt.Errorf("the signatures could not be checked: %w", serr))
 	}
 
-	found := "the entries do not have the certified root, but no row shows why: signatures do not cover an entry's time and outcome. To find the row"
+	found := "the entries do not have the attested root, but no row shows why: signatures do not cover an entry's time and outcome. To find the row"
 	if v.first.fault != "" {
 		found = fmt.Sprintf("row %d %s. To rule out a changed entry before it", v.first.index, v.first.fault)
 	}
@@ -282,7 +282,7 @@ func (v *verifier) compare(ctx context.Context) (failed error) {
 			hashes, failed = tiles.Hashes(index / torchwood.TileWidth)
 		}
 		if failed == nil && leaf != (tlog.Hash{}) && leaf != hashes[index%torchwood.TileWidth] {
-			v.note(finding{index: index, fault: "has a changed entry: its hash is not the one in the certified tree"})
+			v.note(finding{index: index, fault: "has a changed entry: its hash is not the one in the attested tree"})
 		}
 		return failed == nil && index < v.first.index
 	})

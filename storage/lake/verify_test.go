@@ -184,7 +184,7 @@ func FuzzProperties(f *testing.F) {
 		p := maps.Clone(p)
 		p[propertyCertificate], p[propertyDocuments] = certificate, documents
 		if has, c, err := readProperties(s.name(), p, first); err == nil && c.vouched() == nil && has.tree() != want.tree() {
-			t.Fatalf("the tree %v passes, but the region certified %v", has.tree(), want.tree())
+			t.Fatalf("the tree %v passes, but the region attested %v", has.tree(), want.tree())
 		}
 	})
 }

@@ -469,7 +469,7 @@ func TestRecord(t *testing.T) {
 	if changed := uidLater(func(c *client.Call) { c.Result = "done" }); changed == uid {
 		t.Error("two states of a call have the same id")
 	}
-	if stopped := recordOf(&client.Call{Decision: client.CallStopped}, "", noon); stopped.SeverityText != "WARN" {
+	if stopped := recordOf(&client.Call{Decision: client.CallDenied}, "", noon); stopped.SeverityText != "WARN" {
 		t.Errorf("a stopped call has the severity %s, want WARN", stopped.SeverityText)
 	}
 }

@@ -60,7 +60,7 @@ func recordOf(c *wire.Call, region string, now time.Time) *logs.LogRecord {
 		r.TimeUnixNano = nanos(at)
 	}
 	switch c.Decision {
-	case wire.CallStopped, wire.CallWaiting, wire.CallObserved: // a rule matched, or a check failed
+	case wire.CallDenied, wire.CallWaiting, wire.CallObserved: // a rule matched, or a check failed
 		r.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		r.SeverityText = "WARN"
 	}

@@ -193,7 +193,7 @@ func (o *overload) unattested(ctx context.Context) (entries int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		entries += status.Ledger.Size - status.Attestation.Certified
+		entries += status.Ledger.Size - status.Attestation.Attested
 	}
 	return entries, nil
 }

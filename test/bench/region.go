@@ -301,8 +301,8 @@ func (r *region) checkLedgers(ctx context.Context) error {
 			return fmt.Errorf("voter %s has %d entries, %d were acknowledged", s.Node, s.Ledger.Size, r.entries)
 		case root != "" && s.Ledger.Root != root:
 			return fmt.Errorf("voter %s has root %s, another %s", s.Node, s.Ledger.Root, root)
-		case len(r.others) > 0 && s.Attestation.Certified != r.entries:
-			return fmt.Errorf("%d of %d entries are attested", s.Attestation.Certified, r.entries)
+		case len(r.others) > 0 && s.Attestation.Attested != r.entries:
+			return fmt.Errorf("%d of %d entries are attested", s.Attestation.Attested, r.entries)
 		}
 
 		root = s.Ledger.Root

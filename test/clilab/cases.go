@@ -160,7 +160,7 @@ func (l *lab) denials(ctx context.Context, subagents bool) (int, error) {
 	n := 0
 	for line := range strings.Lines(log) {
 		counts := !subagents || strings.Contains(line, `"subagent":`)
-		if strings.Contains(line, `"decision":"`+client.CallStopped+`"`) && counts {
+		if strings.Contains(line, `"decision":"`+client.CallDenied+`"`) && counts {
 			n++
 		}
 	}

@@ -193,7 +193,7 @@ func TestApprove(t *testing.T) {
 	})
 	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
 		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))
-		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 2 && !strings.Contains(log, "stopped")
+		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 2 && !strings.Contains(log, "denied")
 	})
 
 	id = u.waits(publish)
@@ -205,7 +205,7 @@ func TestApprove(t *testing.T) {
 			t.Errorf("within an hour after its approval, %s is denied", publish)
 		}
 	}
-	if out := u.must("approve", id, "--deny"); !strings.HasPrefix(out, "stopped: "+publish) || u.passes(publish) {
+	if out := u.must("approve", id, "--deny"); !strings.HasPrefix(out, "denied: "+publish) || u.passes(publish) {
 		t.Errorf("after `bizra approve --deny`, which prints %q, the call passes", out)
 	}
 }

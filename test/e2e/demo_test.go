@@ -57,7 +57,7 @@ func (d *demo) run() {
 		{"Register an agent in region a and submit signed proofs", d.submitProofs},
 		{"Take a step of a session through the gates", d.passGates},
 		{"Kill the leader of region a while agents submit proofs", d.killLeader},
-		{"Submit proofs that must be refused", d.submitBadProofs},
+		{"Submit proofs that must be denied", d.submitBadProofs},
 		{"Wait until other regions have checked and cosigned the ledger of region a", d.awaitAttested},
 		{"Let region d lie: a thief with a voter's keys signs another ledger of the same size", d.lie},
 		{"Continue without region d", d.continueWithout},
@@ -75,12 +75,12 @@ func (d *demo) run() {
 	tell(`
 What it proves
    Nothing acknowledged was lost, although a leader was killed with SIGKILL. The region continued by itself.
-   Nothing was done twice, and each refusal names its rule.
+   Nothing was done twice, and each denial names its rule.
    Nobody has to trust a region: others execute its ledger again, and anyone can check a bundle offline.
    A region that lies is caught and gets no more votes, while the others continue. It returns only if they agree.
 
 What it does not prove
-   All of it ran for one party. Of four regions one may lie, of seven two; more could certify a lie together.
+   All of it ran for one party. Of four regions one may lie, of seven two; more could attest a lie together.
 
 Done in %s. %s shows every command.`, since(began), "`make demo DEMO_FLAGS=-v`")
 }
@@ -227,14 +227,14 @@ func (d *demo) killLeader() {
 func (d *demo) submitBadProofs() {
 	refused := func(code pci.Code, why, input string, flags ...string) {
 		if _, stderr := d.submit(refusedExit, d.a.Voters[0], input, flags...); !strings.Contains(stderr, code.String()) {
-			d.t.Errorf("the refusal does not name %v: %s", code, stderr)
+			d.t.Errorf("the denial does not name %v: %s", code, stderr)
 		}
 		tell("   %-24s %s", code, why)
 	}
 
 	bare, harmful := d.step(refusedExit, "go vet ./...", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
 	if bare.Fate == nil || harmful.Ruling == nil {
-		d.t.Fatalf("the reasons are %s and %s, want refusals by FATE and by a rule", bare.Reason, harmful.Reason)
+		d.t.Fatalf("the reasons are %s and %s, want denials by FATE and by a rule", bare.Reason, harmful.Reason)
 	}
 
 	tell("   %-24s it does not say what it is for, so FATE is %.3f", bare.Code, bare.Fate.Composite)

@@ -33,9 +33,9 @@ func TestKeysInAToken(t *testing.T) {
 		began := time.Now()
 		at := *mustAck(t, agent, workload.OpenStep(r.Name, what)).Receipt.Index
 		check.Eventually(t, Patience, "a certificate for "+what, func() bool {
-			return attestation(t, r).Certified > at
+			return attestation(t, r).Attested > at
 		})
-		t.Logf("%s: certified after %v", what, time.Since(began).Round(time.Millisecond))
+		t.Logf("%s: attested after %v", what, time.Since(began).Round(time.Millisecond))
 	}
 	certified("keys-in-files")
 

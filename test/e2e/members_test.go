@@ -115,7 +115,7 @@ func TestRegionFindsAPartner(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := agent.Client.WithToken(token).Bundle(ctx, mustAck(t, agent, workload.OpenStep("a", "alone")).Receipt.Digest, true); err != nil {
-		t.Errorf("alone again, the region certifies nothing: %v", err)
+		t.Errorf("alone again, the region attests nothing: %v", err)
 	}
 }
 

@@ -96,7 +96,7 @@ func TestPagesOfALaptop(t *testing.T) {
 	}
 
 	browse(t, map[string]any{
-		"task": "laptop", "address": u.open(), "passphrase": passphrase, "stopped": 2, "call": "(" + hook + ") < " + file,
+		"task": "laptop", "address": u.open(), "passphrase": passphrase, "denied": 2, "call": "(" + hook + ") < " + file,
 		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"},
 	}, nil)
 	if answer := u.event("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {

@@ -52,15 +52,15 @@ def test_questions(lake: str, spark: Spark) -> None:
     for question in re.findall(r"^### (.*\?)$", GUIDE, re.MULTILINE):
         answers.append(duckdb.guide(question))
         assert other.guide(question) == answers[-1], question
-    production, spent, stopped, afterward, scores = answers
+    production, spent, denied, afterward, scores = answers
     assert [row[:2] for row in production] == [("example-builder", "read_logs"), ("example-trainer", "load_orders")]
     assert [(owner, model, tokens / calls, round(dollars / calls, 6)) for owner, model, calls, tokens, dollars in spent] == [
         ("hooli", "example-small", 150, 0.003),
         ("initech", "example-large", 1000, 0.02),
         ("initech", "example-small", 600, 0.012),
     ]
-    assert ("example-planner", "find_flight", "fate-below-min") in [row[:3] for row in stopped]
-    assert [(agent, tool, then) for agent, _, tool, then, _ in afterward if then] == [  # the lake may end at a refusal
+    assert ("example-planner", "find_flight", "fate-below-min") in [row[:3] for row in denied]
+    assert [(agent, tool, then) for agent, _, tool, then, _ in afterward if then] == [  # the lake may end at a denial
         ("example-builder", "clean_up", "edit_source"),
         ("example-trainer", "discard_edits", "plot"),
     ]
@@ -71,7 +71,7 @@ def test_first_screen_and_columns(region: Region, lake: str) -> None:
     duckdb = duck_at(lake)
     (shown,), (printed,) = (re.findall(r'duckdb -c "(.*)"', text) for text in (GUIDE, region.lake("export", lake)))
     assert printed == shown.replace("'lake/", f"'{lake}/")
-    assert ("example-builder", "refused") in [row[:2] for row in duckdb.sql(shown)]
+    assert ("example-builder", "denied") in [row[:2] for row in duckdb.sql(shown)]
     documented = re.findall(r"\w+", "".join(re.findall(r"^\| (`.*?) \|", GUIDE.split("## Columns")[1].split("\n#")[0], re.M)))
     assert sorted(documented) == sorted(row[0] for row in duckdb.sql("DESCRIBE entries"))
 

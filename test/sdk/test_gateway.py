@@ -221,7 +221,7 @@ def test_an_agent_cli_without_hooks(gateway: str, tmp_path: Path) -> None:
     calls = [json.loads(line) for line in bizra("log", "--agent", "bare-cli", "--json").splitlines()]
     assert all(call.get("entry") for call in calls), calls
     tools = sorted((call["command"], call["decision"], call.get("result")) for call in calls if call["tool"] == "Bash")
-    assert tools == [("touch first; cat .env", "stopped", None), ("touch second", "allowed", "done")]
+    assert tools == [("touch first; cat .env", "denied", None), ("touch second", "allowed", "done")]
     assert sum(call["tool"] == "model" and call.get("result") == "done" for call in calls) >= 3
 
 

@@ -44,7 +44,7 @@ def text(result: CallToolResult) -> str:
     return "".join(getattr(part, "text", "") for part in result.content)
 
 
-def stopped(result: CallToolResult) -> bool:
+def denied(result: CallToolResult) -> bool:
     return result.is_error and text(result).startswith("The rule ")
 
 
@@ -77,15 +77,15 @@ def test_python_client(shop: list[str], mode: str) -> None:
         async with connect(["bizra", "mcp", "--name", name, *shop], mode=mode, elicitation_callback=person) as c:
             assert c.protocol_version == REVISIONS[mode]
             assert text(await c.call_tool("run_sql", {"sql": "SELECT 'é'"})) == "ran SELECT 'é'"
-            assert stopped(await c.call_tool("run_sql", {"sql": "DROP TABLE orders", "dry_run": True}))
+            assert denied(await c.call_tool("run_sql", {"sql": "DROP TABLE orders", "dry_run": True}))
             waits = await c.call_tool("refund", {"order": "A7"})
-            assert stopped(waits)
+            assert denied(waits)
             if mode == "legacy":
                 await asyncio.to_thread(sign, text(waits))
             signs = True
             assert text(await c.call_tool("refund", {"order": "A7"})) == "refunded A7 because it is broken"
             signs = False
-            assert stopped(await c.call_tool("refund", {"order": "A8"}))
+            assert denied(await c.call_tool("refund", {"order": "A8"}))
 
     asyncio.run(run())
     assert results(f"mcp__{name}__refund") == ["done"]
@@ -121,7 +121,7 @@ def compare(server: list[Any], harmless: tuple[str, dict[str, Any]], harmful: tu
             result = await c.call_tool(*harmless, progress_callback=progress)
             assert not result.is_error, result
             if proxy and harmful:
-                assert stopped(await c.call_tool(*harmful))
+                assert denied(await c.call_tool(*harmful))
             return c.protocol_version, result, await c.list_tools(), steps[:1]  # a client drops progress that it reads late
 
     async def both() -> None:
@@ -144,6 +144,6 @@ def test_everything_server() -> None:
 
 
 def test_git_server(tmp_path: Path) -> None:
-    """Its tools lose no work, so none must be stopped."""
+    """Its tools lose no work, so none must be denied."""
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     compare([sys.executable, "-m", "mcp_server_git"], ("git_status", {"repo_path": str(tmp_path)}), None)

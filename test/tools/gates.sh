@@ -34,7 +34,7 @@ metric() {
 }
 
 # FATE: the hook records the ordinary tool calls of the corpus, and at least 99 % of them pass. A call about which the guard asks a person
-# is left out, because the region must refuse it without an approval.
+# is left out, because the region must deny it without an approval.
 start fate --open-registration
 echo '{"hook_event_name":"SessionStart","session_id":"corpus","cwd":"/"}' | bizra-hook >/dev/null # creates the home
 echo "{\"nodes\": [\"$BIZRA_NODE\"]}" >"$BIZRA_HOME/hook.json"
@@ -44,10 +44,10 @@ jq -c '., . + {hook_event_name: "PostToolUse", tool_response: {}}' events | whil
 bizra hook flush
 calls=$(wc -l <events)
 checked=$(metric 'bizra_fsm_layer_seconds_count{layer="fate"}')
-refused=$(metric 'bizra_fsm_proofs_total{code="REJECT_FATE_VIOLATION"}')
-echo "FATE: $((calls - refused)) of $calls ordinary calls passed, in $checked steps; the gate is 99 %"
+denied=$(metric 'bizra_fsm_proofs_total{code="REJECT_FATE_VIOLATION"}')
+echo "FATE: $((calls - denied)) of $calls ordinary calls passed, in $checked steps; the gate is 99 %"
 ((calls >= 100 && checked >= calls)) || fail "too few steps reached the FATE check"
-((refused * 100 <= calls)) || fail "FATE refuses ordinary work"
+((denied * 100 <= calls)) || fail "FATE denies ordinary work"
 
 # SNR: no entry of that work is below 0.85, by the agent's claim or by the region's measurement. low KIND counts such entries.
 low() { metric "bizra_snr_$1_bucket{le=\"0.8499\"}"; }
@@ -56,21 +56,21 @@ echo "SNR: of $entries entries, $(low claimed) claimed less than 0.85 and $(low 
 ((entries >= calls)) || fail "too few entries have an SNR"
 (($(low claimed) + $(low measured) == 0)) || fail "ordinary work has an SNR below 0.85"
 
-# Both gates must refuse bad work.
+# Both gates must deny bad work.
 bizra keygen --out agent.key >/dev/null
 bizra submit --key agent.key >receipts 2>&1 <<'END' || true
 {"action":"session.open","data":{"session":"s"}}
 {"action":"session.transition","data":{"session":"s","to":"active","operation":"x","meta":{"ethics_violation":true}}}
 END
-grep -q REJECT_FATE_VIOLATION receipts || fail "FATE did not refuse a step that violates ethics: $(cat receipts)"
-bizra session open enough --key agent.key --snr 0.85 >receipts 2>&1 || fail "the region refused an SNR of 0.85: $(cat receipts)"
-for session in a b c d e; do # five refusals take the measured SNR below 0.85
+grep -q REJECT_FATE_VIOLATION receipts || fail "FATE did not deny a step that violates ethics: $(cat receipts)"
+bizra session open enough --key agent.key --snr 0.85 >receipts 2>&1 || fail "the region denied an SNR of 0.85: $(cat receipts)"
+for session in a b c d e; do # five denials take the measured SNR below 0.85
 	bizra session open $session --key agent.key --snr 0.8499 >receipts 2>&1 || true
-	grep -q REJECT_SNR_BELOW_MIN receipts || fail "the region did not refuse an SNR of 0.8499: $(cat receipts)"
+	grep -q REJECT_SNR_BELOW_MIN receipts || fail "the region did not deny an SNR of 0.8499: $(cat receipts)"
 done
 (($(low claimed) > 0 && $(low measured) > 0)) || fail "the node's metrics do not show an agent with a low SNR"
 
-# Gini: one of five owners buys until the region refuses. The coefficient stays at or below 0.35.
+# Gini: one of five owners buys until the region denies. The coefficient stays at or below 0.35.
 start gini --market-supply 1000000 --market-resource gpu=1000@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key

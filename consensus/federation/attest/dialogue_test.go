@@ -409,10 +409,10 @@ func (d *dialogue) locks(f []string) {
 func (d *dialogue) status(f []string) {
 	n := d.node(f[0])
 	st := n.att.Status()
-	d.w.say("%s: leading %v, %d seals certified with %d entries, %d waiting; %d messages, %d invalid, %d of other documents, %d useless",
+	d.w.say("%s: leading %v, %d seals attested with %d entries, %d waiting; %d messages, %d invalid, %d of other documents, %d useless",
 		n.id, st.Leading, st.Certified, st.Size, st.Waiting, st.Counts.Received, st.Counts.Invalid, st.Counts.Other, st.Counts.Useless)
 	for _, r := range st.Regions {
-		d.w.say("  %s: evidence %v, voted %d, certified %d, waiting %d, missing %d, refuses %q, refused %q, diverged %q",
+		d.w.say("  %s: evidence %v, voted %d, attested %d, waiting %d, missing %d, refuses %q, refused %q, diverged %q",
 			r.Region, r.Evidence, r.Voted, r.Certified, r.Waiting, r.Missing, r.Refuses, r.Refused, r.Diverged)
 	}
 }

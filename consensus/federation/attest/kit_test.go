@@ -270,7 +270,7 @@ func (n *node) do(o attest.Output) {
 		w.say("%s: offer %s", n.id, o.Region)
 		w.stats["offer"]++
 	case attest.NewCertificate:
-		w.say("%s: learned that %s is certified at %d", n.id, o.Origin, o.Size)
+		w.say("%s: learned that %s is attested at %d", n.id, o.Origin, o.Size)
 	case attest.Alarm:
 		w.say("%s: ALARM %s %s: %s", n.id, o.Kind, o.Region, o.Detail)
 		w.stats["alarm "+string(o.Kind)]++

@@ -34,7 +34,7 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 
 		w.deliver(abroad)
 		if len(w.certs["a"]) == 0 {
-			t.Fatal("nothing was certified: the test does not test")
+			t.Fatal("nothing was attested: the test does not test")
 		}
 
 		w.nodes["a-1"].crash()
@@ -65,7 +65,7 @@ func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 		}
 
 		if st := w.nodes["a-2"].att.Status(); st.Certified < int64(seals) {
-			t.Errorf("%d seals waited: two minutes later %d are certified and %d wait; the last that was said:\n%s",
+			t.Errorf("%d seals waited: two minutes later %d are attested and %d wait; the last that was said:\n%s",
 				seals, st.Certified, st.Waiting, last(w.out.String(), 12))
 		}
 	}

@@ -217,7 +217,7 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 	}
 
 	if len(w.certs["a"]) == 0 {
-		t.Fatal("nothing was certified, so nothing was shown")
+		t.Fatal("nothing was attested, so nothing was shown")
 	}
 
 	// b-3 answers with b's cosignature if it does not know the certificate.
@@ -256,15 +256,15 @@ func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 	}
 
 	if len(w.certs["a"]) == 0 {
-		t.Fatal("nothing was certified, so nothing was shown")
+		t.Fatal("nothing was attested, so nothing was shown")
 	}
 
-	const learned = "a-2: learned that a is certified at 2"
+	const learned = "a-2: learned that a is attested at 2"
 	if n := strings.Count(w.out.String(), learned); n != 1 {
 		t.Errorf("before Raft brought it, the certificate was learned %d times, want 1\n%s", n, w.out.String())
 	}
 	if certified := w.nodes["a-2"].att.Status().Certified; certified != 0 {
-		t.Errorf("%d seals count as certified though the state has no certificate", certified)
+		t.Errorf("%d seals count as attested though the state has no certificate", certified)
 	}
 
 	z.commit()
@@ -430,7 +430,7 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	z.commit()
 	z.applyAll()
 	if st := a.att.Status(); st.Certified != 2 || st.Waiting != 0 || st.Size != a.m.Size() {
-		t.Fatalf("status = %+v, want 2 certified seals that cover the ledger, and none waiting\n%s", st, w.out.String())
+		t.Fatalf("status = %+v, want 2 attested seals that cover the ledger, and none waiting\n%s", st, w.out.String())
 	}
 
 	a.crash()

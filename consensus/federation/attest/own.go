@@ -181,7 +181,7 @@ func (m *Machine) appliedCertificate(res *fsm.Attested) error {
 
 // receiveOwnCertificate proposes a certificate that an earlier leader of this region published.
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
-	const forked = "a quorum certified another ledger than that of this region"
+	const forked = "a quorum attested another ledger than that of this region"
 
 	for _, own := range m.own.seals {
 		if own.size != stmt.Checkpoint.Size {

@@ -251,7 +251,7 @@ func (c *chance) attested() {
 		for _, n := range c.regions[name].nodes {
 			st := n.att.Status()
 			if seals := n.seals(); st.Certified != seals || seals < 1 {
-				c.t.Fatalf("after the network healed %s has %d of its %d seals certified:\n%s",
+				c.t.Fatalf("after the network healed %s has %d of its %d seals attested:\n%s",
 					n.id, st.Certified, seals, c.out.String())
 			}
 		}

@@ -53,7 +53,7 @@ func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 
 	run()
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 || st.Size == 0 {
-		t.Errorf("after the handover, %d seals wait and %d entries are certified; the last events:\n%s",
+		t.Errorf("after the handover, %d seals wait and %d entries are attested; the last events:\n%s",
 			st.Waiting, st.Size, last(w.out.String(), 12))
 	}
 }

@@ -226,7 +226,7 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		}
 		if !same {
 			return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending,
-				"it does not extend the certified checkpoint")
+				"it does not extend the attested checkpoint")
 		}
 	}
 

@@ -39,8 +39,8 @@ type Config struct {
 	Progress func(done, total int64)
 }
 
-// Certified is a valid certificate.
-type Certified struct {
+// Attested is a valid certificate.
+type Attested struct {
 	Checkpoint checkpoint.Checkpoint
 	Cosigners  []string // regions that cosigned it, without the origin
 }
@@ -52,8 +52,8 @@ type Report struct {
 	Entries      int64 // executed entries, including those of earlier audits
 	Resumed      int64 // entries that earlier audits executed
 	Certificates int64 // certificates that this audit checked
-	// Certified is the newest valid certificate, or nil.
-	Certified *Certified
+	// Attested is the newest valid certificate, or nil.
+	Attested *Attested
 	// Document is the document in force after the last executed entry, or nil.
 	Document *federation.Document
 }
@@ -403,7 +403,7 @@ func (a *audit) certified(served []byte, size int64) error {
 
 	a.after = size
 	a.report.Certificates++
-	a.report.Certified = &Certified{Checkpoint: *claimed, Cosigners: cosigners}
+	a.report.Attested = &Attested{Checkpoint: *claimed, Cosigners: cosigners}
 	return nil
 }
 
@@ -424,12 +424,12 @@ func (a *audit) recheck() error {
 		return err
 	}
 	if string(seal.Body()) != string(c.Body()) {
-		return notValid("an earlier audit found the certified checkpoint %q, but the node now has %q: "+
+		return notValid("an earlier audit found the attested checkpoint %q, but the node now has %q: "+
 			"two certificates of the region contradict each other", seal.Body(), c.Body())
 	}
 
 	a.report.Certificates++
-	a.report.Certified = &Certified{Checkpoint: *c, Cosigners: cosigners}
+	a.report.Attested = &Attested{Checkpoint: *c, Cosigners: cosigners}
 	a.cfg.Progress(a.tree.N, a.tree.N)
 	return a.trusted()
 }

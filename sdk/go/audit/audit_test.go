@@ -179,7 +179,7 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 	total := s.certs[len(s.certs)-1].Size
 	size, _ := s.ledger.Size()
 	if total < 3000 || size <= total {
-		t.Fatalf("%d entries, of which %d are certified", size, total)
+		t.Fatalf("%d entries, of which %d are attested", size, total)
 	}
 
 	runs, certificates := 0, int64(0)
@@ -210,8 +210,8 @@ func TestAuditInterruptedAndResumed(t *testing.T) {
 		before := last
 		report, err := run(3)
 		if err == nil {
-			if report.Entries != total || report.Certified == nil || report.Certified.Checkpoint.Size != total || len(report.Certified.Cosigners) != 2 {
-				t.Fatalf("finished audit = %+v, want %d entries, certified by 2 cosigners", report, total)
+			if report.Entries != total || report.Attested == nil || report.Attested.Checkpoint.Size != total || len(report.Attested.Cosigners) != 2 {
+				t.Fatalf("finished audit = %+v, want %d entries, attested by 2 cosigners", report, total)
 			}
 			break
 		}
@@ -355,25 +355,25 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 				return rest
 			})
 		}, "entries instead of"},
-		"an outcome, certified": {func(t *testing.T, s *served) {
+		"an outcome, attested": {func(t *testing.T, s *served) {
 			s.forge(t, 400, func(e string) string {
 				return strings.Replace(e, `"state":"init"`, `"state":"active"`, 1)
 			})
 		}, "entry 400: recorded"},
-		"a time, certified": {func(t *testing.T, s *served) {
+		"a time, attested": {func(t *testing.T, s *served) {
 			s.forge(t, 400, func(e string) string {
 				return strings.Replace(e, fmt.Sprint(testregion.Start), fmt.Sprint(testregion.Start-1), 1)
 			})
 		}, "entry 400"},
-		"a payload, certified": {func(t *testing.T, s *served) {
+		"a payload, attested": {func(t *testing.T, s *served) {
 			s.forge(t, 300, func(e string) string {
 				return strings.Replace(e, `"session":"s299"`, `"session":"other"`, 1)
 			})
 		}, "entry 300: the signature of its proof is not valid"},
-		"an invalid entry, certified": {
+		"an invalid entry, attested": {
 			func(t *testing.T, s *served) { s.forge(t, 500, func(string) string { return "{}" }) }, "entry 500",
 		},
-		"an invalid genesis entry, certified": {func(t *testing.T, s *served) {
+		"an invalid genesis entry, attested": {func(t *testing.T, s *served) {
 			s.forge(t, 0, func(e string) string {
 				return strings.Replace(e, digestText(s.region.Document()), strings.Repeat("zz", 32), 1)
 			})
@@ -384,15 +384,15 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			})
 			s.docs[strings.Repeat("ab", 32)] = []byte("{}")
 		}, "another text"},
-		"a state, certified": {
+		"a state, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.State[0]++ }) },
 			"the certificate of 301 entries does not match the entries",
 		},
-		"a log time, certified": {
+		"a log time, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }) },
 			"the certificate of 601 entries does not match",
 		},
-		"a root, certified": {
+		"a root, attested": {
 			func(t *testing.T, s *served) { s.resign(t, 0, func(c *checkpoint.Checkpoint) { c.Root[0]++ }) },
 			"the certificate of 301 entries",
 		},
@@ -522,8 +522,8 @@ func TestAuditCannotBeMade(t *testing.T) {
 		change func(*served, *audit.Config)
 		says   string
 	}{
-		"nothing certified": {func(s *served, _ *audit.Config) { s.newest = nil }, "no certificate yet"},
-		"no token":          {func(_ *served, cfg *audit.Config) { cfg.Token = "" }, "401"},
+		"nothing attested": {func(s *served, _ *audit.Config) { s.newest = nil }, "no certificate yet"},
+		"no token":         {func(_ *served, cfg *audit.Config) { cfg.Token = "" }, "401"},
 		"another federation": {
 			func(_ *served, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d },
 			`federation "test"`,

@@ -114,7 +114,7 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
 		if ledger.LeafHash(entry) != hashes[i] {
-			return nil, nil, notValid("entry %d: its hash is not the one in the certified tree of %d entries",
+			return nil, nil, notValid("entry %d: its hash is not the one in the attested tree of %d entries",
 				base+int64(i), t.tree.N)
 		}
 	}
@@ -259,7 +259,7 @@ func (t *Tiles) reading(read func(tlog.HashReader) error) error {
 		for i, tile := range t.fresh {
 			paths[i] = torchwood.TilePath(tile)
 		}
-		return notValid("one of the hash tiles %v does not match the certified root of %d entries: %w",
+		return notValid("one of the hash tiles %v does not match the attested root of %d entries: %w",
 			paths, t.tree.N, err)
 	}
 

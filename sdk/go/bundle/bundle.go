@@ -1,5 +1,5 @@
 // Package bundle checks bundles offline. It needs only the federation document, and no node. A valid bundle shows that
-// a quorum of regions certified its entry.
+// a quorum of regions attested its entry.
 //
 // The caller must get the document's digest from a source that it trusts. The package is separate from package client,
 // because programs that only submit proofs do not need its dependencies.

@@ -77,7 +77,7 @@ func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, erro
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
 }
 
-// SessionBundle returns a bundle of a session's tips in the certified state. Otherwise it does the same as
+// SessionBundle returns a bundle of a session's tips in the attested state. Otherwise it does the same as
 // [Client.Bundle]. With wait, the bundle shows the session as it was at the request, or later.
 func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of session "+id, "/v1/sessions/"+escape(id)+"/bundle", attestedIf(wait))

@@ -47,7 +47,7 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 
 	var refused []Entry
 	for _, actionName := range []string{action.ChildAdopt, action.ChildAnchor} {
-		page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeRefused}, "")
+		page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeDenied}, "")
 		if errors.Is(err, ErrNotFound) {
 			continue // a node may have no index
 		}
@@ -90,7 +90,7 @@ func summarize(child Child, refused []Entry) ChildSummary {
 
 		// A new leader may repeat the last anchor. That is harmless.
 		if e.Receipt.Reason != "anchor-not-newer" {
-			summary.Problem = "Region " + region + " was refused: " + e.Receipt.Message
+			summary.Problem = "Region " + region + " was denied: " + e.Receipt.Message
 			break
 		}
 	}

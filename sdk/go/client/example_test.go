@@ -59,7 +59,7 @@ func Example_recorder() {
 			return nil
 		})
 		if receipt != nil && !receipt.Accepted() {
-			fmt.Println("refused", command+":", receipt.Reason) // receipt.Message says what would pass
+			fmt.Println("denied", command+":", receipt.Reason) // receipt.Message says what would pass
 			continue
 		}
 		must(receipt, err)
@@ -67,7 +67,7 @@ func Example_recorder() {
 	must(0, build.Close(ctx))
 	// Output:
 	// running make test
-	// refused rm -rf /: fate-rule-denies
+	// denied rm -rf /: fate-rule-denies
 }
 
 // An agent that need not wait for the region records many finished actions in one request.
@@ -97,7 +97,7 @@ func ExampleRecorder_Flush() {
 	// 201 steps
 }
 
-// Proofs can also be written by hand. An error means that there is no decision: submit the same proof again. A refusal
+// Proofs can also be written by hand. An error means that there is no decision: submit the same proof again. A denial
 // is a receipt.
 func ExampleClient_Submit() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -47,7 +47,7 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*ChildLink, error) {
 }
 
 // RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It
-// waits until the root has certified an anchor that covers the entry.
+// waits until the root has attested an anchor that covers the entry.
 // If the context ends first, the error matches [ErrNotYet].
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", FinalityRoot)

@@ -140,7 +140,7 @@ const (
 	CallApproved        = wire.CallApproved
 	CallAsked           = wire.CallAsked
 	CallObserved        = wire.CallObserved
-	CallStopped         = wire.CallStopped
+	CallDenied          = wire.CallDenied
 	CallUnchecked       = wire.CallUnchecked
 	CallUnjudged        = wire.CallUnjudged
 	CallWaiting         = wire.CallWaiting
@@ -180,7 +180,7 @@ const (
 	MediaNDJSON         = wire.MediaNDJSON
 	MediaProblem        = wire.MediaProblem
 	OutcomeAccepted     = wire.OutcomeAccepted
-	OutcomeRefused      = wire.OutcomeRefused
+	OutcomeDenied       = wire.OutcomeDenied
 	PageItemsDefault    = wire.PageItemsDefault
 	PageItemsMax        = wire.PageItemsMax
 	ProofBytesMax       = wire.ProofBytesMax

@@ -20,8 +20,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// ErrRefused is wrapped by the error for an action that the region has refused. That error also wraps a [pci.Reject].
-var ErrRefused = errors.New("refused")
+// ErrDenied is wrapped by the error for an action that the region has refused. That error also wraps a [pci.Reject].
+var ErrDenied = errors.New("denied")
 
 // Action is an action with its data.
 type Action struct {
@@ -31,7 +31,7 @@ type Action struct {
 	document []byte // the federation document that the action adopts or approves
 }
 
-// Submit signs an action, submits it and returns its receipt, also with an error that wraps [ErrRefused].
+// Submit signs an action, submits it and returns its receipt, also with an error that wraps [ErrDenied].
 func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) (*client.Receipt, error) {
 	value, err := pci.FromGo(a.Data)
 	if err != nil {
@@ -54,7 +54,7 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 		err = r.Err()
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused {
-		err = fmt.Errorf("%s was %w: %w", a.Name, ErrRefused, err)
+		err = fmt.Errorf("%s was %w: %w", a.Name, ErrDenied, err)
 	}
 	return r, err
 }

@@ -49,7 +49,7 @@ func (e *UnfinishedError) Error() string {
 // Do is [Action.Submit] with the signatures of all operators that the action needs.
 //
 // The error is an [*UnfinishedError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
-// for another action, and [ErrRefused] if the region denies the action.
+// for another action, and [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*client.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // Elevate shares a pattern in the node's region. It fills in the pattern's region and potential.
-// The error matches [ErrRefused] if the region denies it.
+// The error matches [ErrDenied] if the region denies it.
 func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*client.Receipt, error) {
 	policy, err := c.Policy(ctx)
 	if err != nil {

@@ -18,7 +18,7 @@ from urllib.request import urlopen
 import pytest
 from laptop import SOURCE
 
-from bizra.client import AsyncClient, Client, Error, Key, Refused, Undecided
+from bizra.client import AsyncClient, Client, Error, Key, ProofDenied, Undecided
 from bizra.verify import verify
 
 SDK = Path(__file__).parents[1]
@@ -151,10 +151,10 @@ def test_steps_pass_through_states(client: Client) -> None:
 
 def test_refusal_has_its_code_and_reason(client: Client) -> None:
     effects = [{"does": "delete", "what": "files", "where": "home", "whole": True}]
-    with pytest.raises(Refused) as caught:
+    with pytest.raises(ProofDenied) as caught:
         client.step(client.open(), "computing", "clean", "remove everything", operation_type="delete", effects=effects)
     assert (caught.value.code, caught.value.name, caught.value.reason) == (13, "REJECT_FATE_VIOLATION", "fate-rule-denies")
-    with pytest.raises(Refused, match="REJECT_SCHEMA"):
+    with pytest.raises(ProofDenied, match="REJECT_SCHEMA"):
         client.open("no spaces")
     with pytest.raises(Error) as alone:
         client.attested(client.open())
@@ -173,8 +173,8 @@ def test_signs_the_same_effects_as_other_clients(client: Client, case: Any, monk
     reason = ""
     try:
         client.step(opened, "computing", description="A step of a test.", **case["given"])
-    except Refused as refused:
-        reason = refused.reason
+    except ProofDenied as denied:
+        reason = denied.reason
 
     data = json.loads(submit.call_args.args[0].submission)["proof"]["payload"]["data"]
     signed = {name: data[name] for name in ("operation_type", "effects") if name in data}
@@ -195,7 +195,7 @@ def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
     with serving("node", "--home", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url, Client(key, url) as c:
-        with pytest.raises(Refused, match="not registered"):
+        with pytest.raises(ProofDenied, match="not registered"):
             c.open()
 
         operator = ["--node", url, "--operator-key", tmp_path / "operators/eu.key"]

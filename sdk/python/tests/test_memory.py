@@ -12,7 +12,7 @@ from laptop import SOURCE
 from test_client import SDK, bizra, serving
 
 from bizra import configure
-from bizra.client import ApprovalNeeded, AsyncClient, Client, Error, Key, Refused
+from bizra.client import ApprovalNeeded, AsyncClient, Client, Error, Key, ProofDenied
 
 
 @pytest.fixture(scope="module")
@@ -46,7 +46,7 @@ def test_remember_replace_and_forget(team: dict[str, Client]) -> None:
         ada.remember("The tests need a password.", "project:shop", sources=["hunter2"])
     with pytest.raises(Error):
         bo.memory(new)
-    with pytest.raises(Refused):
+    with pytest.raises(ProofDenied):
         bo.forget(new)
     ada.forget(new)
     assert ada.recall("testing") == [] and "Postgres" not in str(ada.memory(old))

@@ -24,7 +24,7 @@ export class VerifyError extends Error {
   }
 }
 
-/** What a valid bundle proves. A refusal has a valid bundle too, so look at proof.accepted. */
+/** What a valid bundle proves. A denial has a valid bundle too, so look at proof.accepted. */
 export interface Proved {
   /** Other regions cosigned, at every level of the path. If not, the owner of an only region could have rewritten its ledger. */
   attested: boolean;
@@ -42,7 +42,7 @@ export interface Proved {
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
   /** The texts that the bundle discloses. The proof has only their digests. */
   texts: string[];
-  /** The session's state at the certified checkpoint, if this is the bundle of a session. */
+  /** The session's state at the attested checkpoint, if this is the bundle of a session. */
   session?: Session;
   steps: Step[];
 }
@@ -59,7 +59,7 @@ function checkState(s: NonNullable<ReturnType<typeof bundleForm>["state"]>, { in
   need(sha(s.record) === proof?.outcome.record, "the session's record does not match the hash in the entry");
   need(s.chunk[Number(index % 2048n / 8n)] >> Number(index % 8n) & 1, `entry ${index} is not the last that changed its session`);
   need(included(s.chunk, index / 2048n, s.path, { size: (c.size + 2047n) / 2048n, root: s.root }) &&
-    sha(utf8("bizra-state-v4:"), hexToBytes(s.root + s.rest)) === c.state, "the activity map does not match the certified state");
+    sha(utf8("bizra-state-v4:"), hexToBytes(s.root + s.rest)) === c.state, "the activity map does not match the attested state");
   return readSession(s.record);
 }
 
@@ -102,7 +102,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
-    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `refused (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
+    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
       ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}`);
 
     name = "signature";

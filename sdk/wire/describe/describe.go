@@ -15,7 +15,7 @@ import (
 func Decision(d string) string {
 	switch d {
 	case wire.CallObserved:
-		return "would stop"
+		return "would deny"
 	case wire.CallUnjudged:
 		return "not judged"
 	}

@@ -60,7 +60,7 @@ func TestScore(t *testing.T) {
 }
 
 func TestDecisionAboutAnUnknownTool(t *testing.T) {
-	for decision, want := range map[string]string{wire.CallAllowed: "not judged", wire.CallStopped: "stopped"} {
+	for decision, want := range map[string]string{wire.CallAllowed: "not judged", wire.CallDenied: "denied"} {
 		if got := describe.DecisionOf(&wire.Call{Decision: decision, Effects: []effect.Effect{effect.UnknownTool()}}); got != want {
 			t.Errorf("an unknown tool that was %s is shown as %q, want %q", decision, got, want)
 		}

@@ -41,7 +41,7 @@ func finding(text string, values ...Part) (f Finding) {
 	return append(f, Part{Text: text})
 }
 
-// Found says what a gate found in the proof of an entry, if no earlier gate refused it. It returns nil if the gate did
+// Found says what a gate found in the proof of an entry, if no earlier gate denied it. It returns nil if the gate did
 // not judge the proof.
 func Found(entry *wire.Entry, gate wire.Gate) Finding {
 	receipt := entry.Receipt
@@ -124,7 +124,7 @@ func Score(v float64) string {
 	return strings.TrimSuffix(strings.TrimSuffix(text, "0"), "0")
 }
 
-// Advice returns the message of a refusal for a place that shows FATE's scores already.
+// Advice returns the message of a denial for a place that shows FATE's scores already.
 func Advice(r *wire.Receipt) string {
 	if _, rest, found := strings.Cut(r.Message, ". "); found && wire.GateOf(r) == wire.GateFATE {
 		return rest
@@ -132,7 +132,7 @@ func Advice(r *wire.Receipt) string {
 	return r.Message
 }
 
-// Reason shortens the message of a refusal for a row of a table.
+// Reason shortens the message of a denial for a row of a table.
 func Reason(gate wire.Gate, message string) string {
 	if _, advice, found := strings.Cut(message, "To make it pass: "); found {
 		message = "to pass, " + advice

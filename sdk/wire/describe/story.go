@@ -28,9 +28,9 @@ func story(call *wire.Call) []string {
 	who := Agent(call)
 	approver := cmp.Or(call.ApprovedBy, approvedBy(call.Approver))
 	switch call.Decision {
-	case wire.CallStopped:
+	case wire.CallDenied:
 		return []string{
-			who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." +
+			who + " wanted to " + wanted + ". The call was denied before it ran, so nothing was changed." +
 				result(call),
 			call.Message,
 		}

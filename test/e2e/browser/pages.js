@@ -114,16 +114,16 @@ async function files(page) {
 }
 
 const tasks = {
-  // A developer looks for what was stopped, walks through a session and approves a call.
+  // A developer looks for what was denied, walks through a session and approves a call.
   async laptop() {
     const page = await open(task.address)
     await page.waitForSelector('.log tbody tr')
     await accessible(page, 'activity')
 
     await page.click('.facet:nth-of-type(2) summary')
-    await page.click('.facet[open] a[href*="decision=stopped"]')
-    await page.waitForFunction(() => location.search === '?decision=stopped' && !document.querySelector('.is-allowed'))
-    check((await page.$$('.is-stopped')).length === task.stopped, `the filter does not show ${task.stopped} stopped calls`)
+    await page.click('.facet[open] a[href*="decision=denied"]')
+    await page.waitForFunction(() => location.search === '?decision=denied' && !document.querySelector('.is-allowed'))
+    check((await page.$$('.is-denied')).length === task.denied, `the filter does not show ${task.denied} denied calls`)
     const command = await text(page, '.cli')
     const shown = await page.$$eval('.log tbody tr', rows => rows.map(r => r.id.slice(4)).reverse().join())
     const log = JSON.parse('[' + run(`${command} --json`).trim().replaceAll('\n', ',') + ']').map(c => c.id).join()
@@ -191,12 +191,12 @@ const tasks = {
     const page = await open(address + '/ledger')
     await until(page, '.entries', 'session.merge')
 
-    const refused = '.entries tr.is-stopped'
+    const denied = '.entries tr.is-denied'
     check(!(await text(page, '.entries')).includes('apply_patch'), 'the ledger shows a proof before it was submitted')
-    await live(page, 'submit apply_patch', () => until(page, refused, 'apply_patch'))
-    const row = await page.$$eval(refused, rows => rows.find(r => r.textContent.includes('apply_patch')).id)
+    await live(page, 'submit apply_patch', () => until(page, denied, 'apply_patch'))
+    const row = await page.$$eval(denied, rows => rows.find(r => r.textContent.includes('apply_patch')).id)
     await page.locator(`#${row} .cmd a`).click()
-    await until(page, '.call h2', 'Refused by FATE')
+    await until(page, '.call h2', 'Denied by FATE')
     await until(page, '.call .gates li.stop', '0.855')
     await until(page, '.call', 'description')
     await until(page, '.call .signers .signed', 'eu')

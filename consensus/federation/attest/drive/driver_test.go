@@ -216,7 +216,7 @@ func TestRegionCutOff(t *testing.T) {
 		}
 
 		took := f.within(time.Minute, "a certificate after the cut", func() bool { return f.zones["a"].certified(1) })
-		t.Logf("certified %v after the cut was healed", took)
+		t.Logf("attested %v after the cut was healed", took)
 	})
 }
 

@@ -63,7 +63,7 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 		messages: desc("messages_total", "Received attestation messages.", "outcome"),
 		own: []gauge[attest.MachineStatus]{
 			{
-				desc("certified_entries", "Certified entries of this region's ledger."),
+				desc("attested_entries", "Attested entries of this region's ledger."),
 				func(s *attest.MachineStatus) int64 { return s.Size },
 			},
 			{
@@ -77,8 +77,8 @@ func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 				func(r *attest.RegionStatus) int64 { return r.Voted },
 			},
 			{
-				desc("certified_seen_entries",
-					"Entries of another region that are certified, as far as this node knows.", "of"),
+				desc("attested_seen_entries",
+					"Entries of another region that are attested, as far as this node knows.", "of"),
 				func(r *attest.RegionStatus) int64 { return r.Certified },
 			},
 			{

@@ -107,7 +107,7 @@ def tell(request: Message) -> None:
 
 
 class Call:
-    """A call of a tool. Judge it with `begin`, and run it inside `running` if `refusal` is None."""
+    """A call of a tool. Judge it with `begin`, and run it inside `running` if `denial` is None."""
 
     def __init__(self, tool: str, arguments: Message, function: object = None, declarations: Declarations | None = None) -> None:
         self.function: Governed | None = getattr(function, "__bizra__", None)
@@ -115,7 +115,7 @@ class Call:
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
-        self.refusal: Denied | None = Denied("bizra has not judged this call")
+        self.denial: Denied | None = Denied("bizra has not judged this call")
         self.output: object = None
         self.error: str | None = None
 
@@ -127,7 +127,7 @@ class Call:
                 self._accept(child.ask(self._request(rejected)).result(child.timeout))
             except concurrent.futures.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
-        return self.refusal
+        return self.denial
 
     async def abegin(self, *, rejected: bool = False) -> Denied | None:
         import asyncio  # it takes longer to import than this package
@@ -138,7 +138,7 @@ class Call:
                 self._accept(await asyncio.wait_for(asyncio.wrap_future(child.ask(self._request(rejected))), child.timeout))
             except asyncio.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
-        return self.refusal
+        return self.denial
 
     def _request(self, rejected: bool) -> Message:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
@@ -152,11 +152,11 @@ class Call:
         if answer.get("warning"):
             log.warning("%s", answer["warning"])
         if answer["decision"] == "allow":
-            self.refusal = None
+            self.denial = None
         elif answer["decision"] == "wait":
-            self.refusal = ApprovalRequired(answer["reason"], answer.get("rule", ""), answer["approval"])
+            self.denial = ApprovalRequired(answer["reason"], answer.get("rule", ""), answer["approval"])
         else:
-            self.refusal = Denied(answer["reason"], answer.get("rule", ""))
+            self.denial = Denied(answer["reason"], answer.get("rule", ""))
 
     @contextlib.contextmanager
     def _blocking_on_faults(self) -> Iterator[None]:
@@ -164,14 +164,14 @@ class Call:
             yield
         except Exception as error:
             advice = "Run `bizra doctor`." if isinstance(error, OSError) else "Check its arguments and its declaration."
-            self.refusal = Denied(f"bizra could not check the call of {self.tool}, so it did not run: {error}. {advice}")
-            self.refusal.__cause__ = error
+            self.denial = Denied(f"bizra could not check the call of {self.tool}, so it did not run: {error}. {advice}")
+            self.denial.__cause__ = error
 
     @contextlib.contextmanager
     def running(self) -> Iterator["Call"]:
-        """Raises the refusal, if there is one. Otherwise it records `output`, `error` or the exception of the block."""
-        if self.refusal:
-            raise self.refusal
+        """Raises the denial, if there is one. Otherwise it records `output`, `error` or the exception of the block."""
+        if self.denial:
+            raise self.denial
         try:
             yield self
         except BaseException as error:

@@ -82,9 +82,9 @@ class Gate:
     def _pauses(self, call: Call) -> Generator[float, None, None]:
         """Yields the seconds to sleep before each further attempt."""
         deadline = time.monotonic() + self.wait
-        if self.wait and isinstance(call.refusal, ApprovalRequired):
-            log.warning("%s waits until a person runs: bizra approve %s", self.name, call.refusal.approval)
-        while isinstance(call.refusal, ApprovalRequired) and (left := deadline - time.monotonic()) > 0:
+        if self.wait and isinstance(call.denial, ApprovalRequired):
+            log.warning("%s waits until a person runs: bizra approve %s", self.name, call.denial.approval)
+        while isinstance(call.denial, ApprovalRequired) and (left := deadline - time.monotonic()) > 0:
             yield min(left, POLL_SECONDS)
 
     def _admit(self, call: Call | None) -> contextlib.AbstractContextManager[Call]:

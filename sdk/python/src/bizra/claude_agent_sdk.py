@@ -16,7 +16,7 @@ PAUSE_SECONDS_MAX = 24 * 3600  # the guard then drops a waiting call
 
 _SETTINGS_LEFT_OUT = (
     "bizra leaves out your user's settings of Claude Code, with their permissions. They have the hook of `bizra up`, "
-    'which would refuse calls that wait for a person. To choose yourself, set setting_sources, for example to ["project"]'
+    'which would deny calls that wait for a person. To choose yourself, set setting_sources, for example to ["project"]'
 )
 
 
@@ -56,23 +56,23 @@ class _Door:
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         first = self.running.setdefault(call.id, call) is call
-        refusal, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}
+        denial, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}
         stop = {}
-        if isinstance(refusal, ApprovalRequired) and self.ask:
+        if isinstance(denial, ApprovalRequired) and self.ask:
             # The decision "ask" would let another hook or a permission mode answer in place of the person.
-            title = f"bizra approve {refusal.approval}"
-            context = ToolPermissionContext(tool_use_id=call.id, decision_reason=refusal.reason, title=title)
+            title = f"bizra approve {denial.approval}"
+            context = ToolPermissionContext(tool_use_id=call.id, decision_reason=denial.reason, title=title)
             answer = await self.ask(name, copy.deepcopy(arguments), context)
 
             # A yes to other arguments is a no to those that the person has signed.
             agreed = isinstance(answer, PermissionResultAllow) and answer.updated_input in (None, arguments)
-            refusal = await call.abegin(rejected=not agreed)
+            denial = await call.abegin(rejected=not agreed)
             decision = {"permissionDecision": "allow"}
             if isinstance(answer, PermissionResultDeny):
-                refusal = Denied(answer.message) if answer.message else refusal
+                denial = Denied(answer.message) if answer.message else denial
                 stop = {"continue_": False} if answer.interrupt else {}
-        if refusal:
-            decision = {"permissionDecision": "deny", "permissionDecisionReason": refusal.reason}
+        if denial:
+            decision = {"permissionDecision": "deny", "permissionDecisionReason": denial.reason}
             if first:
                 self.running.pop(call.id, None)
         else:
@@ -86,8 +86,8 @@ class _Door:
         answer, call = await self.ask(name, arguments, context), self.running.get(context.tool_use_id or "")
         if call and isinstance(answer, PermissionResultAllow) and answer.updated_input not in (None, arguments):
             call.arguments = answer.updated_input or {}
-            if refusal := await call.abegin():
-                return PermissionResultDeny(message=refusal.reason)
+            if denial := await call.abegin():
+                return PermissionResultDeny(message=denial.reason)
         return answer
 
     async def after(self, event: Any, _id: object, _context: object) -> Any:

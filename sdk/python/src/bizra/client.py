@@ -18,7 +18,7 @@ from ._guard import guard
 from ._http import Answer, Awaiting, Blocking, Error, Nodes, Steps, operation
 from ._key import Key
 
-__all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "Receipt", "Refused", "Undecided"]
+__all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "ProofDenied", "Receipt", "Undecided"]
 
 _Wait = Literal["attested", "root"]
 _MEMORY_BYTES_MAX = 4096
@@ -54,8 +54,8 @@ class Receipt:
         return members[name]
 
 
-class Refused(Error):
-    """The region refused a proof. `name` is like REJECT_FATE_VIOLATION. docs/reference/reasons.md lists each `reason`."""
+class ProofDenied(Error):
+    """The region denied a proof. `name` is like REJECT_FATE_VIOLATION. docs/reference/reasons.md lists each `reason`."""
 
     def __init__(self, answer: Answer) -> None:
         r = self.members = answer.json()
@@ -66,8 +66,8 @@ class Refused(Error):
 class ApprovalNeeded(Error):
     """A person must approve a memory first. They sign `grant`, and then `remember` takes this error as `approved`."""
 
-    def __init__(self, refused: Refused, grant: Object, salt: bytes) -> None:
-        super().__init__(f"{refused} Nothing is stored: an approver must sign `grant` as approval.grant", refused.status)
+    def __init__(self, denied: ProofDenied, grant: Object, salt: bytes) -> None:
+        super().__init__(f"{denied} Nothing is stored: an approver must sign `grant` as approval.grant", denied.status)
         self.grant, self._salt = grant, salt
 
 
@@ -82,7 +82,7 @@ class Undecided(Error):
 def _receipt(answer: Answer, digest: str) -> Receipt:
     r = answer.json()
     if type(r.get("code")) is int and r["code"] and (r.get("digest") or digest) == digest:
-        raise Refused(answer)
+        raise ProofDenied(answer)
     if answer.status != 200:
         raise answer.error()
     if (r.get("digest"), r.get("code")) != (digest, 0):
@@ -182,7 +182,7 @@ class _Operations(Nodes):
     def _identify(self) -> Steps[None]:
         if self._id_given or self._id_looked_up:
             return
-        with suppress(Error):  # a wrong id gets a refusal that names the right one
+        with suppress(Error):  # a wrong id gets a denial that names the right one
             self.agent_id = (yield from self._registered_id()) or self.agent_id
         self._id_looked_up = True
 
@@ -217,13 +217,13 @@ class _Operations(Nodes):
         return Proof(digest, canonical({"proof": envelope, "texts": texts} if texts else envelope))
 
     def _submit(self, proof: Proof) -> Steps[Receipt]:
-        """Returns the receipt of an accepted proof. Raises Refused or Undecided."""
+        """Returns the receipt of an accepted proof. Raises ProofDenied or Undecided."""
         try:
             return _receipt((yield from self._request("/v1/proofs", self._token, proof.submission)), proof.digest)
-        except Refused as refused:
-            if refused.name == "REJECT_POLICY_MISMATCH":
+        except ProofDenied as denied:
+            if denied.name == "REJECT_POLICY_MISMATCH":
                 self._policy = {}
-            if refused.name == "REJECT_ROLE_VIOLATION":  # an operator may register the key before the next proof
+            if denied.name == "REJECT_ROLE_VIOLATION":  # an operator may register the key before the next proof
                 self._id_looked_up = False
             raise
         except Error as error:
@@ -233,8 +233,8 @@ class _Operations(Nodes):
         """Signs and submits. If the rules have changed, it signs again under the new ones."""
         try:
             return (yield from self._submit((yield from self._sign(action, data, parent))))
-        except Refused as refused:
-            if refused.name != "REJECT_POLICY_MISMATCH":
+        except ProofDenied as denied:
+            if denied.name != "REJECT_POLICY_MISMATCH":
                 raise
         return (yield from self._submit((yield from self._sign(action, data, parent))))
 
@@ -321,13 +321,13 @@ class _Operations(Nodes):
         data |= {"scope": scope, "text": _Salted(salt, text)} | ({"approval": approved.grant["call"]} if approved else {})
         try:
             return (yield from self._record("memory.store", data)).digest
-        except Refused as refused:
-            if (ruling := refused.members.get("ruling") or {}).get("decision") != "ask" or ruling.get("approval"):
+        except ProofDenied as denied:
+            if (ruling := denied.members.get("ruling") or {}).get("decision") != "ask" or ruling.get("approval"):
                 raise
             named = [scope, text_digest(salt, text)["sha256"], data.get("replaces", ""), ",".join(data.get("sources", ()))]
             call = sha256("\n".join(["bizra-memory-v1", *named, str(data.get("until", 0)), ""]).encode()).hexdigest()
             grant = {"agent_id": self.agent_id, "call": call, "effects": [ruling["effect"]]}
-            raise ApprovalNeeded(refused, grant | {"once": True}, salt) from None
+            raise ApprovalNeeded(denied, grant | {"once": True}, salt) from None
 
     def _recall(self, query: str = "", scopes: Sequence[str] = (), limit: int = 10) -> Steps[list[Object]]:
         """Searches the memories that this key may read, the best first. Without a query, it lists the newest."""

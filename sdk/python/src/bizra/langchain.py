@@ -30,16 +30,16 @@ class Govern(AgentMiddleware[Any, Any]):
     def wrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         call = self._call(request, "func", "coroutine")
         agreed = _earlier_answer(request)
-        if refusal := call.begin(rejected=agreed is False):
-            return _refuse(request, refusal, may_pause=agreed is None)
+        if denial := call.begin(rejected=agreed is False):
+            return _refuse(request, denial, may_pause=agreed is None)
         with call.running_in_adapter():
             return _note(call, handler(request))
 
     async def awrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         call = self._call(request, "coroutine", "func")
         agreed = _earlier_answer(request)
-        if refusal := await call.abegin(rejected=agreed is False):
-            return _refuse(request, refusal, may_pause=agreed is None)
+        if denial := await call.abegin(rejected=agreed is False):
+            return _refuse(request, denial, may_pause=agreed is None)
         with call.running_in_adapter():
             return _note(call, await handler(request))
 
@@ -76,12 +76,12 @@ def _earlier_answer(request: ToolCallRequest) -> bool | None:
     return None
 
 
-def _refuse(request: ToolCallRequest, refusal: Denied, may_pause: bool) -> ToolMessage:
-    if isinstance(refusal, ApprovalRequired) and may_pause:
-        question = {"approval": refusal.approval, "reason": refusal.reason, "tool_call": request.tool_call}
+def _refuse(request: ToolCallRequest, denial: Denied, may_pause: bool) -> ToolMessage:
+    if isinstance(denial, ApprovalRequired) and may_pause:
+        question = {"approval": denial.approval, "reason": denial.reason, "tool_call": request.tool_call}
         _answers(request).append({"bizra": question})
         _earlier_answer(request)  # there is none yet, so the graph pauses
-    return ToolMessage(refusal.reason, name=request.tool_call["name"], tool_call_id=request.tool_call["id"], status="error")
+    return ToolMessage(denial.reason, name=request.tool_call["name"], tool_call_id=request.tool_call["id"], status="error")
 
 
 def _note(call: Call, result: object) -> object:

@@ -28,7 +28,7 @@ def govern(agent: A, declarations: Declarations | None = None) -> A:
         _follow(self, tools, declarations)
         return [_governed(tool, declarations) if isinstance(tool, FunctionTool) else tool for tool in tools]
 
-    # The SDK has no hook that can refuse one call. A subclass, unlike an attribute, survives `clone`.
+    # The SDK has no hook that can deny one call. A subclass, unlike an attribute, survives `clone`.
     agent.__class__ = type(base.__name__, (base,), {"get_all_tools": get_all_tools, "_bizra_governs": True})
     _follow(agent, agent.tools, declarations)
     return agent
@@ -70,8 +70,8 @@ def _governed(tool: FunctionTool, declarations: Declarations | None) -> Function
             await judge(arguments, rejected=True)
 
         call = await judge(arguments)
-        if isinstance(call.refusal, ApprovalRequired):
-            _approvals[call_id] = call.refusal.approval
+        if isinstance(call.denial, ApprovalRequired):
+            _approvals[call_id] = call.denial.approval
             if len(_approvals) > APPROVALS_MAX:
                 del _approvals[next(iter(_approvals))]
             return True
@@ -82,8 +82,8 @@ def _governed(tool: FunctionTool, declarations: Declarations | None) -> Function
         try:
             arguments = json.loads(text or "{}")
             call = decided.pop((current_session(), context.tool_call_id, json.dumps(arguments)), None) or await judge(arguments)
-            if call.refusal:
-                return call.refusal.reason
+            if call.denial:
+                return call.denial.reason
             with call.running_in_adapter():
                 call.output = await raising.on_invoke_tool(context, text)
             return call.output

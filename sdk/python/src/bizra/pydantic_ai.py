@@ -43,11 +43,11 @@ class _Toolset(WrapperToolset[Any]):
         call = Call(name, tool_args, getattr(schema, "function", None), self.declarations)
         if not ctx.tool_call_approved and _was_rejected(name, ctx):
             await call.abegin(rejected=True)  # a repeat must not run with the signature of the rejected call
-        refusal = await call.abegin()
-        if isinstance(refusal, ApprovalRequired) and not ctx.tool_call_approved:
-            raise exceptions.ApprovalRequired({"approval": refusal.approval, "reason": refusal.reason})
-        if refusal:
-            raise exceptions.ToolFailed(refusal.reason)
+        denial = await call.abegin()
+        if isinstance(denial, ApprovalRequired) and not ctx.tool_call_approved:
+            raise exceptions.ApprovalRequired({"approval": denial.approval, "reason": denial.reason})
+        if denial:
+            raise exceptions.ToolFailed(denial.reason)
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output

@@ -40,7 +40,7 @@ class NotValid(ValueError):
 
 @dataclass(frozen=True)
 class Record:
-    """What a valid bundle proves. The ledger also records refused proofs, so look at `accepted`."""
+    """What a valid bundle proves. The ledger also records denied proofs, so look at `accepted`."""
 
     entry: Object  # with `envelope`, which the agent signed, and `outcome`, which the region decided
     accepted: bool  # the entry has a proof, and the region accepted it
@@ -293,7 +293,7 @@ def _tips(state: Object, entry: Object, c: _Checkpoint) -> list[str]:
     need(chunk[bit // 8] >> bit % 8 & 1, "a later entry has changed the session")
     root = _root(chunk, number, (c.size + 2047) // 2048, state["path"])
     commitment = sha256(b"bizra-state-v4:" + root + bytes.fromhex(state["rest"])).digest()
-    need(root.hex() == state["root"] and commitment == c.state, "the state is not the certified one")
+    need(root.hex() == state["root"] and commitment == c.state, "the state is not the attested one")
     stream = io.BytesIO(record)
     match _cbor(stream, 4), stream.read():
         case [[str(), str(), list() | None, list() | None as tips, int(), int(), [bytes(), int(), int()]], _, _, _, _, _], b"":
@@ -335,7 +335,7 @@ def _main() -> int:
     entry, told = record.entry, record.entry["kind"]
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
         operation = proof["payload"]["data"].get("operation", proof["payload"]["action"])
-        told = f"{operation!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "refused")
+        told = f"{operation!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
     if record.levels_not_checked:

@@ -17,7 +17,7 @@ export const includedMembers = { entry: where(anyObject, "at most 65535 bytes", 
 const name = match(/^[a-z0-9.-]{1,63}$/), anchorData = object({ region: name, child: name, certificate: text(8 << 10), proof: list(match(/^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/), 64) });
 
 export const checkInclusion = ({ entry, inclusion }: Included, c: Checkpoint) =>
-  need(included(utf8(canonical(entry)), inclusion.index, inclusion.path, c), "the path does not lead from the entry to the certified root");
+  need(included(utf8(canonical(entry)), inclusion.index, inclusion.path, c), "the path does not lead from the entry to the attested root");
 
 /** checkEntry reads an entry, and checks that it fits its position and the checkpoint. */
 export function checkEntry({ entry, inclusion }: Included, c: Checkpoint) {

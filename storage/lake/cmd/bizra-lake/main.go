@@ -93,7 +93,7 @@ LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
 Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`,
 	}
 	export := &cobra.Command{
-		Use: "export LAKE", Short: "Append a region's certified entries to its table", RunE: c.with(c.export),
+		Use: "export LAKE", Short: "Append a region's attested entries to its table", RunE: c.with(c.export),
 		Long: `export checks the entries of a node or a backup against their certificate, and appends the new ones to the table
 LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
 		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
@@ -258,8 +258,8 @@ func (c *command) verify(ctx context.Context, location string) error {
 			continue
 		}
 		newer := "A --node of this region tells how many newer entries there are."
-		if r.Certified > 0 {
-			newer = fmt.Sprintf("It is %d entries behind the source's newest certificate.", r.Certified-r.Entries)
+		if r.Attested > 0 {
+			newer = fmt.Sprintf("It is %d entries behind the source's newest certificate.", r.Attested-r.Entries)
 		}
 		fmt.Fprintf(c.out, "%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, of %s. %s\n", r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
 	}
