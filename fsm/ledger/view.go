@@ -223,7 +223,7 @@ func isValidTile(t tlog.Tile) bool {
 		return false
 	}
 
-	validLevel := t.L >= -1 && t.H*max(t.L, 0) <= sizeMaxLog2
+	validLevel := t.L >= -1 && t.L <= sizeMaxLog2/t.H // a product could overflow
 	validWidth := t.W >= 1 && t.W <= 1<<uint(t.H)
 	validNumber := t.N >= 0 && t.N <= SizeMax>>uint(t.H)
 	return validLevel && validWidth && validNumber

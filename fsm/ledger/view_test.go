@@ -59,6 +59,7 @@ func TestViewRefusesWhatIsOutside(t *testing.T) {
 		"tile far beyond":         err1(view.Tile(tlog.Tile{H: 2, L: 0, N: 1<<63 - 1, W: 1})),
 		"tile of data":            err1(view.Tile(tlog.Tile{H: 2, L: -1, N: 0, W: 1})),
 		"tile of a high level":    err1(view.Tile(tlog.Tile{H: 2, L: 63, N: 0, W: 1})),
+		"tile of a huge level":    err1(view.Tile(tlog.Tile{H: 4, L: 1 << 62, N: 0, W: 1})),
 		"tile of height 0":        err1(view.Tile(tlog.Tile{H: 0, L: 0, N: 0, W: 1})),
 		"tile of height 30":       err1(view.Tile(tlog.Tile{H: 30, L: 0, N: 0, W: 1})),
 	} {
