@@ -63,7 +63,8 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 	if !cfg.Dir.HasRegion() {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
 	}
-	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openHome, (*Service).openIndex, (*Service).startLedger, (*Service).startGovernor)
+	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openHome, (*Service).openIndex,
+		(*Service).startLedger, (*Service).startGovernor)
 }
 
 // WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
@@ -138,7 +139,8 @@ func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer,
 		return calllog.Answer{}, err
 	}
 	if s.recording.Load() {
-		_ = g.ResolveRefused(ctx, hook.FindRefusal) // otherwise the log shows refused calls as waiting, until the end of the turn
+		// Without this, the log shows refused calls as waiting until the end of the turn.
+		_ = g.ResolveRefused(ctx, hook.FindRefusal)
 	}
 	return calllog.Search(ctx, s.index, g, q)
 }
@@ -236,11 +238,11 @@ func (s *Service) embeddings() (*memory.Endpoint, error) {
 // startGovernor answers hooks and the clients of models, submits their records, and exports their calls.
 func (s *Service) startGovernor(ctx context.Context) error {
 	log := s.cfg.Log
-	g, err := s.governor.Current()
+	governor, err := s.governor.Current()
 	if err != nil {
 		return err
 	}
-	if err := g.RecoverModelCalls(ctx); err != nil {
+	if err := governor.RecoverModelCalls(ctx); err != nil {
 		log.Warn("the next start tries again", "error", err)
 	}
 
@@ -250,7 +252,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	}
 
 	s.run(func(ctx context.Context) error {
-		return g.Drain(ctx, func(err error) {
+		return governor.Drain(ctx, func(err error) {
 			if err == nil {
 				log.Info("records are submitted again")
 				return
@@ -260,16 +262,17 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	})
 
 	s.run(func(ctx context.Context) error {
-		hook.Answer(ctx, g, hooks)
+		hook.Answer(ctx, governor, hooks)
 		return nil
 	})
 	s.run(func(ctx context.Context) error {
-		gateway.Run(ctx, g, log)
+		gateway.Run(ctx, governor, log)
 		return nil
 	})
 	s.recording.Store(true)
 	s.run(func(ctx context.Context) error {
-		if err := calllog.Export(ctx, s.index, g, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log}); err != nil && ctx.Err() == nil {
+		err := calllog.Export(ctx, s.index, governor, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})
+		if err != nil && ctx.Err() == nil {
 			log.Warn("cannot send calls to the receiver of logs", "error", err)
 		}
 		return nil

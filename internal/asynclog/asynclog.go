@@ -81,7 +81,8 @@ func (w *Writer) run() {
 			return
 		}
 		if dropped > 0 {
-			line = fmt.Appendf(line, "time=%s level=WARN msg=\"log lines were dropped because nobody read the log\" lines=%d\n",
+			line = fmt.Appendf(line, "time=%s level=WARN msg=\"log lines were dropped because nobody read the log\" "+
+				"lines=%d\n",
 				time.Now().Format(time.RFC3339Nano), dropped)
 		}
 		if _, err := w.out.Write(line); err != nil {
@@ -106,7 +107,8 @@ func (w *Writer) next() (line []byte, dropped int, ok bool) {
 	line = w.queue[0]
 	w.queue = w.queue[1:]
 	w.bytes -= len(line)
-	dropped, w.dropped = w.dropped, 0
+	dropped = w.dropped
+	w.dropped = 0
 	return line, dropped, true
 }
 

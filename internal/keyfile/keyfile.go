@@ -26,7 +26,9 @@ const passphraseBytesMin = 8
 // CheckPassphrase returns an error if [Create] would refuse the passphrase.
 func CheckPassphrase(passphrase []byte) error {
 	if len(passphrase) < passphraseBytesMin {
-		return fmt.Errorf("the passphrase has %d characters: use at least %d, or an agent could guess it and approve its own calls", len(passphrase), passphraseBytesMin)
+		return fmt.Errorf("the passphrase has %d characters: "+
+			"use at least %d, or an agent could guess it and approve its own calls",
+			len(passphrase), passphraseBytesMin)
 	}
 	return nil
 }
@@ -49,7 +51,10 @@ func Create(path string, passphrase []byte) (*pci.PrivateKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encrypt the key: %w", err)
 	}
-	if err := errors.Join(durable.Create(path, pem.EncodeToMemory(block), 0o600), savePublic(key.Public(), path+".pub")); err != nil {
+
+	privateErr := durable.Create(path, pem.EncodeToMemory(block), 0o600)
+	publicErr := savePublic(key.Public(), path+".pub")
+	if err := errors.Join(privateErr, publicErr); err != nil {
 		return nil, fmt.Errorf("write the key: %w", err)
 	}
 	return key, nil
@@ -85,7 +90,8 @@ func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 		return OpenProtected(path, ask)
 	}
 	if !bytes.HasPrefix(bytes.TrimSpace(text), []byte("-----BEGIN")) {
-		return nil, fmt.Errorf("%s holds no key: use a file that `bizra keygen` or `ssh-keygen` made, or a line of `ssh-add -L`", path)
+		return nil, fmt.Errorf("%s holds no key: use a file that `bizra keygen` or `ssh-keygen` made, "+
+			"or a line of `ssh-add -L`", path)
 	}
 
 	key, err := pci.LoadKey(path)
@@ -109,11 +115,13 @@ func OpenProtected(path string, ask func() ([]byte, error)) (pci.Signer, error) 
 		if err != nil {
 			return nil, fmt.Errorf("read key file %s: %w", path, err)
 		}
-		return nil, fmt.Errorf("%s has no passphrase, so an agent that runs as you could use it: run `ssh-keygen -p -f %s`", path, path)
+		return nil, fmt.Errorf("%s has no passphrase, so an agent that runs as you could use it: "+
+			"run `ssh-keygen -p -f %s`", path, path)
 	}
 
 	if ask == nil {
-		return nil, fmt.Errorf("%s has a passphrase, and nobody is there to type it: add the key to an SSH agent with `ssh-add`, and put the public key in its place", path)
+		return nil, fmt.Errorf("%s has a passphrase, and nobody is there to type it: "+
+			"add the key to an SSH agent with `ssh-add`, and put the public key in its place", path)
 	}
 
 	passphrase, err := ask()

@@ -69,7 +69,7 @@ func TestCreate(t *testing.T) {
 		t.Errorf("made again: %v; the first key must stay", err)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("mode of the key file = %v, %v, want 0600", info.Mode(), err)
 	}
 }
 

@@ -89,7 +89,8 @@ func Start(cfg Config) (*Node, error) {
 	}
 	defer log.Close() // the process has its own descriptor
 
-	n := &Node{cfg: cfg, command: exec.Command(cfg.Binary, cfg.Args()...), ready: make(chan struct{}), exited: make(chan struct{})} //nolint:gosec // the program that the caller built
+	command := exec.Command(cfg.Binary, cfg.Args()...) //nolint:gosec // the program that the caller built
+	n := &Node{cfg: cfg, command: command, ready: make(chan struct{}), exited: make(chan struct{})}
 	n.command.Dir = cfg.Dir
 	n.command.Stderr = log
 	n.command.SysProcAttr = attributes()
@@ -235,7 +236,8 @@ func Poll(ctx context.Context, what string, try func(ctx context.Context) error)
 		if err == nil {
 			return nil
 		}
-		if stopped := periodic.Sleep(ctx, min(pollPauseMin+pollPauseShare*time.Since(began), pollPauseMax)); stopped != nil {
+		pause := min(pollPauseMin+pollPauseShare*time.Since(began), pollPauseMax)
+		if stopped := periodic.Sleep(ctx, pause); stopped != nil {
 			return fmt.Errorf("%s: %w: %w", what, stopped, err)
 		}
 	}

@@ -52,7 +52,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 	n := start(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+ready+forever)
 	r, err := n.Ready(soon(t))
 	if err != nil || r != (proc.Ready{Name: "a-1", Address: "/ip4/127.0.0.1/tcp/1/p2p/X", HTTP: "http://127.0.0.1:2"}) {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Ready = %+v, %v, want what the node printed", r, err)
 	}
 	if code := n.ExitCode(); code != -1 {
 		t.Errorf("it runs, with exit code %d", code)
@@ -160,6 +160,6 @@ func TestPoll(t *testing.T) {
 
 	err := proc.Poll(ctx, "wait for nothing", func(context.Context) error { return errors.New("never") })
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "wait for nothing") || !strings.Contains(err.Error(), "never") {
-		t.Errorf("%v", err)
+		t.Errorf("Poll = %v, want the deadline, its purpose and the last error", err)
 	}
 }

@@ -78,7 +78,8 @@ func Open(ctx context.Context, log io.Writer) *Governor {
 	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
 		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
 	}
-	if !exists(g.home.Dir, settings.FileServiceLock) { // a service that restarts must get the outbox back, so never hold it for long
+	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
+	if !exists(g.home.Dir, settings.FileServiceLock) {
 		g.drain.Go(func() { g.submit(ctx) })
 	}
 	return g
@@ -89,7 +90,8 @@ func (g *Governor) open() (err error) {
 	set := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return os.Getenv(name) == "" })
 	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
-	for _, dir := range []string{named, filepath.Join(user, ".bizra")} { // an empty BIZRA_HOME must not hide the service
+	// An empty BIZRA_HOME must not hide the service.
+	for _, dir := range []string{named, filepath.Join(user, ".bizra")} {
 		if filepath.IsAbs(dir) && exists(dir, settings.FileConfig) {
 			if len(set) > 0 && !slices.Equal(set, names[:1]) { // other commands use BIZRA_NODE too
 				g.Warn("ignoring %s, because bizra is set up in %s", strings.Join(set, ", "), dir)
@@ -100,7 +102,8 @@ func (g *Governor) open() (err error) {
 	}
 
 	if unset := slices.DeleteFunc(names, func(name string) bool { return slices.Contains(set, name) }); len(unset) > 0 {
-		return fmt.Errorf("%w: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). Then start the program again",
+		return fmt.Errorf("%w: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). "+
+			"Then start the program again",
 			errNotSetUp, strings.Join(unset, ", "))
 	}
 	if dir, _ := filepath.Abs(os.Getenv(envOutbox)); dir == named { // the next start would take it for a user's home
@@ -113,7 +116,8 @@ func (g *Governor) open() (err error) {
 	}
 
 	_, g.agent, _ = strings.Cut(os.Getenv(envAgent), ".")
-	g.home, err = govern.OpenAlone(os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest), os.Getenv(envAgent), key)
+	g.home, err = govern.OpenAlone(os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest),
+		os.Getenv(envAgent), key)
 	return err
 }
 
@@ -144,7 +148,8 @@ func (g *Governor) name(claimed string) string {
 	if g.agent != "" {
 		return g.agent
 	}
-	if slices.ContainsFunc(agentcli.All(), func(cli *agentcli.CLI) bool { return g.home.AgentID(cli.Agent) == g.home.AgentID(claimed) }) {
+	sameID := func(cli *agentcli.CLI) bool { return g.home.AgentID(cli.Agent) == g.home.AgentID(claimed) }
+	if slices.ContainsFunc(agentcli.All(), sameID) {
 		return claimed + "-sdk"
 	}
 	return claimed

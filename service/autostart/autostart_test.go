@@ -75,7 +75,7 @@ func TestAdviceWithoutManager(t *testing.T) {
 		t.Errorf("cron ends the command at a %% in %s", line)
 	}
 	if out, err := exec.Command("sh", "-c", strings.ReplaceAll(line, `\%`, "%")).CombinedOutput(); err != nil {
-		t.Errorf("%s: %v: %s", line, err, out)
+		t.Errorf("run the advised line %s: %v: %s", line, err, out)
 	}
 	if out, err := exec.Command("sh", "-c", m.Log()).CombinedOutput(); err != nil || string(out) != "two words "+dir+"\n" {
 		t.Errorf("%s prints %q (%v)", m.Log(), out, err)

@@ -69,7 +69,8 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 
 	for Running(m.service.LockFile) != 0 {
 		if periodic.Sleep(ctx, stopPoll) != nil {
-			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; it loses nothing", pid, stopTimeout, pid)
+			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; "+
+				"it loses nothing", pid, stopTimeout, pid)
 		}
 	}
 
@@ -95,5 +96,6 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 	}
 
 	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
-	return when, "no service manager runs for this login, so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line
+	return when, "no service manager runs for this login, " +
+		"so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line
 }

@@ -22,13 +22,13 @@ func label(name string) string { return "io.github." + name }
 
 // definition returns the property list. KeepAlive restarts the program only if it failed.
 func (m *launchdManager) definition() string {
-	s := m.service
+	svc := m.service
 	var args, env strings.Builder
-	for _, a := range append([]string{s.Program}, s.Args...) {
+	for _, a := range append([]string{svc.Program}, svc.Args...) {
 		fmt.Fprintf(&args, "\n\t\t<string>%s</string>", escapeXML(a))
 	}
 
-	for _, e := range s.Env {
+	for _, e := range svc.Env {
 		name, value, _ := strings.Cut(e, "=")
 		fmt.Fprintf(&env, "\n\t\t<key>%s</key>\n\t\t<string>%s</string>", escapeXML(name), escapeXML(value))
 	}
@@ -60,7 +60,7 @@ func (m *launchdManager) definition() string {
 	<string>%s</string>
 </dict>
 </plist>
-`, label(s.Name), args.String(), env.String(), escapeXML(s.LogFile))
+`, label(svc.Name), args.String(), env.String(), escapeXML(svc.LogFile))
 }
 
 func escapeXML(s string) string {

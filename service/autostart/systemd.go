@@ -27,16 +27,17 @@ func systemdRuns(ctx context.Context) bool {
 // Restarts are not limited. With a limit, systemd would give up within a minute if the disk is full, and the service
 // would not start again when there is room.
 func (m *systemdManager) unit() string {
-	s := m.service
+	svc := m.service
 	var env strings.Builder
-	for _, e := range s.Env {
+	for _, e := range svc.Env {
 		fmt.Fprintf(&env, "Environment=%s\n", quoteUnit(e))
 	}
-	words := make([]string, 0, 1+len(s.Args))
-	for _, w := range append([]string{s.Program}, s.Args...) {
+	words := make([]string, 0, 1+len(svc.Args))
+	for _, w := range append([]string{svc.Program}, svc.Args...) {
 		words = append(words, strings.ReplaceAll(quoteUnit(w), "$", "$$"))
 	}
-	return fmt.Sprintf(`# Written by "bizra up"; "bizra down" removes it. Put changes of your own into "systemctl --user edit %s".
+	return fmt.Sprintf(`# Written by "bizra up"; "bizra down" removes it. `+
+		`Put changes of your own into "systemctl --user edit %s".
 [Unit]
 Description=%s
 StartLimitIntervalSec=0
@@ -62,7 +63,7 @@ SystemCallErrorNumber=EPERM
 
 [Install]
 WantedBy=default.target
-`, s.Name, strings.ReplaceAll(s.Description, "%", "%%"), strings.Join(words, " "), env.String())
+`, svc.Name, strings.ReplaceAll(svc.Description, "%", "%%"), strings.Join(words, " "), env.String())
 }
 
 // quoteUnit quotes a word of a unit file.
@@ -125,9 +126,11 @@ func (m *systemdManager) Remove(ctx context.Context) error {
 // Restarts implements [Manager]. The user's services start at boot only if lingering is enabled.
 func (m *systemdManager) Restarts(ctx context.Context) (when, advice string) {
 	if u, err := user.Current(); err == nil {
-		if out, err := command(ctx, "loginctl", "show-user", u.Username, "--property=Linger"); err == nil && out == "Linger=yes" {
+		out, err := command(ctx, "loginctl", "show-user", u.Username, "--property=Linger")
+		if err == nil && out == "Linger=yes" {
 			return "starts again after a reboot", ""
 		}
 	}
-	return "starts again after a reboot, when you log in", "run `loginctl enable-linger` to start it at boot, before you log in"
+	return "starts again after a reboot, when you log in",
+		"run `loginctl enable-linger` to start it at boot, before you log in"
 }

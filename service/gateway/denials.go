@@ -22,16 +22,16 @@ const (
 func failsOnUnknownTools(userAgent string) bool { return strings.HasPrefix(userAgent, "Agents/") }
 
 // converse answers a request.
-func (g *gateway) converse(x *exchange) {
-	if !failsOnUnknownTools(x.r.UserAgent()) || !x.request.CanHideDenials() {
-		g.route(x)
+func (g *gateway) converse(ex *exchange) {
+	if !failsOnUnknownTools(ex.r.UserAgent()) || !ex.request.CanHideDenials() {
+		g.route(ex)
 		return
 	}
 
-	topic := x.request.Topic()
-	stored := x.request.Stored()
-	x.request = x.request.WithEarlierDenials(func(id string) []dialect.Denial {
-		earlier := g.hidden.get(x.hiddenKey(id))
+	topic := ex.request.Topic()
+	stored := ex.request.Stored()
+	ex.request = ex.request.WithEarlierDenials(func(id string) []dialect.Denial {
+		earlier := g.hidden.get(ex.hiddenKey(id))
 		if earlier.topic != topic && !stored {
 			return nil
 		}
@@ -39,25 +39,26 @@ func (g *gateway) converse(x *exchange) {
 	})
 
 	var withheld []dialect.Denial
-	x.request.HideDenials = func(denials []dialect.Denial, passed []string) {
+	ex.request.HideDenials = func(denials []dialect.Denial, passed []string) {
 		if len(passed) == 0 {
 			withheld = append(withheld, denials...)
 		} else {
-			g.hidden.put(x.hiddenKey(passed[0]), hiddenTurn{topic, slices.Concat(withheld, denials)})
+			g.hidden.put(ex.hiddenKey(passed[0]), hiddenTurn{topic, slices.Concat(withheld, denials)})
 		}
 	}
 
 	for range roundsMax {
 		before := len(withheld)
-		g.route(x)
-		if len(withheld) == before || x.r.Context().Err() != nil {
+		g.route(ex)
+		if len(withheld) == before || ex.r.Context().Err() != nil {
 			return
 		}
-		x.request = x.request.WithDenials(withheld[before:])
+		ex.request = ex.request.WithDenials(withheld[before:])
 	}
 
 	last := withheld[len(withheld)-1]
-	dialect.WriteText(x.w, x.request, "bizra ended this turn, because the model kept making denied calls. "+last.Reason)
+	dialect.WriteText(ex.w, ex.request,
+		"bizra ended this turn, because the model kept making denied calls. "+last.Reason)
 }
 
 // hiddenKey names a call that a client has received.

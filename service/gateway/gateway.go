@@ -41,7 +41,8 @@ const (
 	bodiesBytesMax  = 256 << 20 // of all requests; further ones wait
 	headerTimeout   = 10 * time.Second
 	uploadTimeout   = time.Minute
-	writeTimeout    = 2 * uploadTimeout // for each part of an answer; a refusal leaves only after the rest of the request
+	// writeTimeout is for each part of an answer. A refusal leaves only after the rest of the request.
+	writeTimeout = 2 * uploadTimeout
 
 	// One token leaves a quarter to the others.
 	tokenRequestsMax = requestsMax * 3 / 4
@@ -119,60 +120,76 @@ func (x *exchange) refuse(status int, format string, args ...any) {
 // ServeHTTP checks who asks and for what.
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	api, known := dialect.APIOf(r.Method, r.URL.Path)
-	if counts := r.Method == http.MethodPost && r.URL.Path == pathCount; counts || !known && r.Header.Get("Anthropic-Version") != "" {
+	counts := r.Method == http.MethodPost && r.URL.Path == pathCount
+	unknownOfAnthropic := !known && r.Header.Get("Anthropic-Version") != ""
+	if counts || unknownOfAnthropic {
 		api = dialect.Messages
 		known = counts
 	}
 
 	presented := cmp.Or(r.Header.Get(HeaderToken), r.Header.Get("X-Api-Key"))
-	if bearer := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "); !strings.HasPrefix(presented, tokenPrefix) {
-		presented = bearer
+	if !strings.HasPrefix(presented, tokenPrefix) {
+		presented = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 	}
 
-	x := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout)) // net/http clears it at the end of the body
-	if x.token == nil {
+	ex := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
+	// net/http clears this deadline at the end of the body.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout))
+	if ex.token == nil {
 		w.Header().Set("Connection", "close")
 	} else {
 		defer io.Copy(io.Discard, r.Body) //nolint:errcheck // a client that is still sending would see a reset in place of the error
 	}
 
 	// No page is served here, so every origin is foreign.
-	if host := (&url.URL{Host: r.Host}).Hostname(); host != "127.0.0.1" && host != "localhost" || r.Header["Origin"] != nil {
-		x.refuse(http.StatusForbidden, "the gateway serves only programs that call it as 127.0.0.1 or localhost, and no web page")
+	host := (&url.URL{Host: r.Host}).Hostname()
+	isLocal := host == "127.0.0.1" || host == "localhost"
+	if !isLocal || r.Header["Origin"] != nil {
+		ex.refuse(http.StatusForbidden, "the gateway serves only programs that call it as 127.0.0.1 or localhost, "+
+			"and no web page")
 		return
 	}
-	if x.token == nil {
-		x.refuse(http.StatusUnauthorized, "the token is missing or revoked: run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
+	if ex.token == nil {
+		ex.refuse(http.StatusUnauthorized, "the token is missing or revoked: "+
+			"run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
 		return
 	}
 
-	own, _ := g.quotas.LoadOrStore(x.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
-	x.quota, _ = own.(quota)
-	if !x.admit(x.quota) {
+	own, _ := g.quotas.LoadOrStore(ex.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
+	ex.quota, _ = own.(quota)
+	if !ex.admit(ex.quota) {
 		return
 	}
-	defer x.quota.requests.Release(1)
+	defer ex.quota.requests.Release(1)
 
-	if !x.admit(g.quota) {
+	if !ex.admit(g.quota) {
 		return
 	}
 	defer g.requests.Release(1)
 
-	x.session = cmp.Or(r.Header.Get(HeaderSession), r.Header.Get("X-Claude-Code-Session-Id"), r.Header.Get("Session-Id"), r.Header.Get("Session_id"),
-		x.token.ID+"-"+time.Now().UTC().Format(time.DateOnly))
+	ex.session = cmp.Or(r.Header.Get(HeaderSession), r.Header.Get("X-Claude-Code-Session-Id"),
+		r.Header.Get("Session-Id"), r.Header.Get("Session_id"),
+		ex.token.ID+"-"+time.Now().UTC().Format(time.DateOnly))
 	switch {
 	case r.Header.Get("Upgrade") == "websocket": // with this status, Codex changes to HTTP at once
-		x.refuse(http.StatusUpgradeRequired, "the gateway has no WebSockets: use HTTP")
+		ex.refuse(http.StatusUpgradeRequired, "the gateway has no WebSockets: use HTTP")
 	case r.Method == http.MethodGet && r.URL.Path == "/v1/models":
-		g.listModels(x)
+		g.listModels(ex)
 	case !known:
-		x.refuse(http.StatusNotFound, "the gateway serves only POST on /v1/chat/completions, /v1/responses, /v1/embeddings, /v1/messages and %s, and GET on /v1/models", pathCount)
-	case len(x.session) > sessionBytesMax || strings.Contains(x.session, presented) || strings.ContainsFunc(x.session, func(c rune) bool { return c < ' ' || c > '~' }):
-		x.refuse(http.StatusBadRequest, "the name of a session must have at most %d printable ASCII characters, and no token", sessionBytesMax)
+		ex.refuse(http.StatusNotFound, "the gateway serves only POST on /v1/chat/completions, /v1/responses, "+
+			"/v1/embeddings, /v1/messages and %s, and GET on /v1/models", pathCount)
+	case !validSession(ex.session, presented):
+		ex.refuse(http.StatusBadRequest, "the name of a session must have at most %d printable ASCII characters, "+
+			"and no token", sessionBytesMax)
 	default:
-		g.receive(x)
+		g.receive(ex)
 	}
+}
+
+// validSession reports whether the name of a session is short and printable, and does not contain the token.
+func validSession(name, token string) bool {
+	unprintable := func(c rune) bool { return c < ' ' || c > '~' }
+	return len(name) <= sessionBytesMax && !strings.Contains(name, token) && !strings.ContainsFunc(name, unprintable)
 }
 
 // admit takes the place of a request in a quota, or refuses the request.
@@ -180,55 +197,60 @@ func (x *exchange) admit(q quota) bool {
 	free := q.requests.TryAcquire(1)
 	if !free {
 		x.w.Header().Set("Retry-After", "1")
-		x.refuse(http.StatusTooManyRequests, "the gateway serves at most %d requests at once, and %d for one token", requestsMax, tokenRequestsMax)
+		x.refuse(http.StatusTooManyRequests, "the gateway serves at most %d requests at once, and %d for one token",
+			requestsMax, tokenRequestsMax)
 	}
 	return free
 }
 
 // receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
-func (g *gateway) receive(x *exchange) {
+func (g *gateway) receive(ex *exchange) {
 	size := int64(0)
 	share := int64(bodyBytesMax)
-	if x.r.ContentLength >= 0 && x.r.Header.Get("Content-Encoding") == "" {
-		size = min(x.r.ContentLength, share)
+	if ex.r.ContentLength >= 0 && ex.r.Header.Get("Content-Encoding") == "" {
+		size = min(ex.r.ContentLength, share)
 		share = size
 	}
 
-	err := x.quota.bodies.Acquire(x.r.Context(), share)
+	err := ex.quota.bodies.Acquire(ex.r.Context(), share)
 	if err == nil {
-		if err = g.bodies.Acquire(x.r.Context(), share); err != nil {
-			x.quota.bodies.Release(share)
+		if err = g.bodies.Acquire(ex.r.Context(), share); err != nil {
+			ex.quota.bodies.Release(share)
 		}
 	}
 
 	if err != nil {
-		x.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
+		ex.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
 		return
 	}
 
-	release := func(n int64) { g.bodies.Release(n); x.quota.bodies.Release(n) }
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // the wait for memory does not count
-	body, err := readBody(x.r.Header, x.r.Body, size)
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Time{})
+	release := func(n int64) {
+		g.bodies.Release(n)
+		ex.quota.bodies.Release(n)
+	}
+	// The wait for memory does not count against the upload.
+	_ = http.NewResponseController(ex.w).SetReadDeadline(time.Now().Add(uploadTimeout))
+	body, err := readBody(ex.r.Header, ex.r.Body, size)
+	_ = http.NewResponseController(ex.w).SetReadDeadline(time.Time{})
 	used := min(int64(len(body)), share)
 	release(share - used)
 	defer release(used)
 
 	if err == nil {
-		x.request, err = dialect.Read(x.api, body)
+		ex.request, err = dialect.Read(ex.api, body)
 	}
 	if err != nil {
-		_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // for the rest of the body
+		_ = http.NewResponseController(ex.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // for the rest of the body
 	}
 
 	switch {
 	case errors.Is(err, errTooLarge):
-		x.refuse(http.StatusRequestEntityTooLarge, "%v", err)
+		ex.refuse(http.StatusRequestEntityTooLarge, "%v", err)
 	case err != nil:
-		x.refuse(http.StatusBadRequest, "%v", err)
+		ex.refuse(http.StatusBadRequest, "%v", err)
 	default:
-		connlimit.Busy(x.r) // only now, so that no stranger and no unfinished request keeps a connection from others
-		g.converse(x)
+		connlimit.Busy(ex.r) // only now, so that no stranger and no unfinished request keeps a connection from others
+		g.converse(ex)
 	}
 }
 
@@ -292,5 +314,6 @@ func (g *gateway) listModels(x *exchange) {
 	}
 
 	x.w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(x.w).Encode(map[string]any{"object": "list", "data": list, "has_more": false}) // the client may be gone
+	page := map[string]any{"object": "list", "data": list, "has_more": false}
+	_ = json.NewEncoder(x.w).Encode(page) // the client may be gone
 }

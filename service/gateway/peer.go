@@ -48,11 +48,13 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 	case err != nil:
 		a.ReceiptDigest = receipt.False
 	default:
-		a.Receipt, a.ReceiptDigest = text, receipt.Digest(text)
+		a.Receipt = text
+		a.ReceiptDigest = receipt.Digest(text)
 	}
 
 	if len(text) > detached.TextBytesMax {
-		_ = keepReceipt(filepath.Join(g.governor.Dir, dirReceipts), text) // the record is true without it, and an audit says that it is gone
+		// The record is true without the file, and an audit says that it is gone.
+		_ = keepReceipt(filepath.Join(g.governor.Dir, dirReceipts), text)
 	}
 }
 
@@ -71,11 +73,13 @@ func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
 }
 
 func keepReceipt(dir string, text []byte) error {
-	name := time.Now().UTC().Format("20060102T150405.000-") + strings.TrimPrefix(receipt.Digest(text), "sha256:") + ".json"
-	err := errors.Join(os.MkdirAll(dir, userdir.DirMode), durable.Swap(filepath.Join(dir, name), text, userdir.FileMode, false))
+	sum := strings.TrimPrefix(receipt.Digest(text), "sha256:")
+	name := time.Now().UTC().Format("20060102T150405.000-") + sum + ".json"
+	dirErr := os.MkdirAll(dir, userdir.DirMode)
+	writeErr := durable.Swap(filepath.Join(dir, name), text, userdir.FileMode, false)
 	files, _ := os.ReadDir(dir) // sorted by name, so by time
 	for _, old := range files[:max(len(files)-receiptsMax, 0)] {
 		_ = os.Remove(filepath.Join(dir, old.Name())) // another request may have removed it
 	}
-	return err
+	return errors.Join(dirErr, writeErr)
 }

@@ -35,15 +35,16 @@ const (
 // Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows
 // models.yaml. If it is in use, Run keeps trying, and [Check] says so. When Run returns, every answer is recorded.
 func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
-	g := newGateway(governor)
+	gw := newGateway(governor)
 	state := filepath.Join(governor.Dir, fileState)
 	var running sync.WaitGroup
-	running.Go(func() { g.registry.Run(ctx) })
+	running.Go(func() { gw.registry.Run(ctx) })
 	open := ""
 	reported := ""
 	stop := func() {}
-	for _ = os.Remove(state); ctx.Err() == nil; _ = periodic.Sleep(ctx, checkInterval) {
-		address := g.address()
+	_ = os.Remove(state)
+	for ctx.Err() == nil {
+		address := gw.address()
 		problem := ""
 		if address != open {
 			stop()
@@ -55,26 +56,40 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 			if l, err := new(net.ListenConfig).Listen(ctx, "tcp", address); err != nil {
 				problem = err.Error()
 			} else {
-				open, stop = address, g.serve(ctx, l, log)
+				open = address
+				stop = gw.serve(ctx, l, log)
 			}
 		}
 
-		if now := address + " " + problem; address != "" && now != reported && durable.Swap(state, []byte(now), userdir.FileMode, false) == nil {
-			reported = now
-		} else if address == "" && reported != "" && os.Remove(state) == nil {
-			reported = ""
-		}
-
-		g.sessions.end(ctx, governor, sessionIdle)
+		reported = reportState(state, reported, address, problem)
+		gw.sessions.end(ctx, governor, sessionIdle)
+		_ = periodic.Sleep(ctx, checkInterval) // it fails only when the context ends
 	}
 
 	_ = os.Remove(state)
 	stop()
 	running.Wait()
-	_ = g.peers.Close() // no request is open
+	_ = gw.peers.Close() // no request is open
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	g.sessions.end(ctx, governor, 0)
+	gw.sessions.end(ctx, governor, 0)
+}
+
+// reportState updates the state file, whose content is reported, and returns its new content. Without an address,
+// there is no file. After a failure the content stays, so the next call tries again.
+func reportState(file, reported, address, problem string) string {
+	now := address + " " + problem
+	switch {
+	case address != "" && now != reported:
+		if err := durable.Swap(file, []byte(now), userdir.FileMode, false); err == nil {
+			return now
+		}
+	case address == "" && reported != "":
+		if err := os.Remove(file); err == nil {
+			return ""
+		}
+	}
+	return reported
 }
 
 // address returns where the gateway must listen, or "". If models.yaml has a fault, `bizra models` shows it.
@@ -109,7 +124,8 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 		ctx := context.WithoutCancel(ctx)
 		within, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
-		_, _ = s.Shutdown(within), s.Close() // Close is for clients that do not read
+		_ = s.Shutdown(within)
+		_ = s.Close() // for clients that do not read
 		serving.Wait()
 		_ = g.requests.Acquire(ctx, requestsMax) // the context never ends
 		g.requests.Release(requestsMax)

@@ -72,6 +72,7 @@ func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Durati
 	}
 	s.mu.Unlock()
 	for _, key := range ended {
-		_ = g.End(ctx, govern.Session{Agent: key.agent, ID: key.id, Folder: key.folder}) // End writes its error to the log
+		// End writes its error to the log.
+		_ = g.End(ctx, govern.Session{Agent: key.agent, ID: key.id, Folder: key.folder})
 	}
 }

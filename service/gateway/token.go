@@ -55,12 +55,16 @@ func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
 		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra models token revoke`",
 			tokensMax)
 	}
-	if err := errors.Join(g.AddAgent(t.Agent), os.MkdirAll(filepath.Join(g.Dir, dirTokens), userdir.DirMode)); err != nil {
+
+	agentErr := g.AddAgent(t.Agent)
+	dirErr := os.MkdirAll(filepath.Join(g.Dir, dirTokens), userdir.DirMode)
+	if err := errors.Join(agentErr, dirErr); err != nil {
 		return "", err
 	}
 
 	secret = tokenPrefix + rand.Text()
-	t.ID, t.Created = digestOf(secret)[:tokenIDLength], time.Now().UTC().Truncate(time.Second)
+	t.ID = digestOf(secret)[:tokenIDLength]
+	t.Created = time.Now().UTC().Truncate(time.Second)
 	text, err := json.Marshal(t)
 	if err != nil {
 		return "", err

@@ -47,14 +47,15 @@ type History struct {
 
 // Report is what the guard would have done. Credentials in it are masked.
 type Report struct {
-	Transcripts   int            `json:"transcripts"`
-	Calls         int            `json:"calls"`
-	Asked         int            `json:"asked"`
-	Denied        int            `json:"denied"`
-	Unseen        int            `json:"unseen"`          // calls that never reach the hook; they count as allowed
-	Skipped       int            `json:"skipped_lines"`   // too long or broken
-	Missing       map[string]int `json:"missing_folders"` // calls in each folder that does not exist; they were judged without files
-	Rules         []*RuleCount   `json:"rules"`           // the most frequent first
+	Transcripts int `json:"transcripts"`
+	Calls       int `json:"calls"`
+	Asked       int `json:"asked"`
+	Denied      int `json:"denied"`
+	Unseen      int `json:"unseen"`        // calls that never reach the hook; they count as allowed
+	Skipped     int `json:"skipped_lines"` // too long or broken
+	// Missing counts the calls in each folder that does not exist. They were judged without files.
+	Missing       map[string]int `json:"missing_folders"`
+	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
 }
 
@@ -87,10 +88,14 @@ func Transcripts(paths []string) (files []string, err error) {
 			root += string(filepath.Separator) // it may be a link
 		}
 		err = errors.Join(err, filepath.WalkDir(root, func(name string, e fs.DirEntry, err error) error {
-			if err == nil && !e.IsDir() && (name == root || e.Type().IsRegular() && filepath.Ext(name) == ".jsonl") {
+			if err != nil || e.IsDir() {
+				return err
+			}
+			isTranscript := e.Type().IsRegular() && filepath.Ext(name) == ".jsonl"
+			if name == root || isTranscript {
 				files = append(files, name)
 			}
-			return err
+			return nil
 		}))
 	}
 	return files, err
@@ -105,7 +110,11 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	for _, name := range files {
 		queue <- name
 		if h.Checkout != "" {
-			_, _ = readTranscript(name, func(c pastCall) bool { h.starts[c.folder] = true; return false }) // the second reading reports errors
+			// The second reading reports errors.
+			_, _ = readTranscript(name, func(c pastCall) bool {
+				h.starts[c.folder] = true
+				return false
+			})
 		}
 	}
 
@@ -194,7 +203,8 @@ func (h *History) judge(file string, c *pastCall) {
 func (h *History) projectOf(folder, home string) (root string) {
 	for at := folder; h.Checkout != "" && len(at) > 1 && !place.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
-		if (worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)) && (root == "" || isFolder(h.Checkout+root[len(at):])) {
+		candidate := worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)
+		if candidate && (root == "" || isFolder(h.Checkout+root[len(at):])) {
 			root = at
 		}
 		if worktree {

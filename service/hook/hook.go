@@ -35,7 +35,8 @@ type Options struct {
 
 // Run handles one event of an agent CLI and returns the exit code.
 func Run(ctx context.Context, o Options) int {
-	text, err := io.ReadAll(io.LimitReader(o.In, agentcli.EventBytesMax+1)) // one more byte shows that the event is too long
+	// One more byte shows that the event is too long.
+	text, err := io.ReadAll(io.LimitReader(o.In, agentcli.EventBytesMax+1))
 	if err != nil {
 		return agentcli.Block(o.Err, "the event could not be read: "+err.Error())
 	}
@@ -66,14 +67,14 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 	return agentcli.ExitFailed
 }
 
-func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
-	a := &agentcli.Answer{}
-	if e.Kind == agentcli.Other || e.Kind == agentcli.Prompt || e.Kind == agentcli.SubagentEnd {
-		return a
+func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
+	reply := &agentcli.Answer{}
+	if event.Kind == agentcli.Other || event.Kind == agentcli.Prompt || event.Kind == agentcli.SubagentEnd {
+		return reply
 	}
 
-	c := CallOf(e)
-	probe := e.Probe()
+	call := CallOf(event)
+	probe := event.Probe()
 	var err error
 	if o.Governor == nil || probe != nil { // a probe also shows that the home can be opened
 		err = o.open()
@@ -81,38 +82,38 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 			defer o.Governor.Store.Close()
 		}
 	}
-	if e.Tool != "" {
-		c.AgentVersion = versions.Of(e)
+	if event.Tool != "" {
+		call.AgentVersion = versions.Of(event)
 	}
 
 	session := govern.Session{
-		Agent:    c.Agent,
-		ID:       c.Session,
-		Folder:   c.Folder,
+		Agent:    call.Agent,
+		ID:       call.Session,
+		Folder:   call.Folder,
 		Refused:  FindRefusal,
-		Memories: memoriesFor(c),
+		Memories: memoriesFor(call),
 	}
 
 	switch {
-	case err != nil && e.Kind == agentcli.BeforeTool:
-		return answerOf(govern.WithoutHome(c, o.Dir, err))
+	case err != nil && event.Kind == agentcli.BeforeTool:
+		return answerOf(govern.WithoutHome(call, o.Dir, err))
 	case err != nil:
 	case probe != nil:
 		return probe
-	case e.Kind == agentcli.BeforeTool:
-		return answerOf(o.Governor.Before(ctx, c))
-	case e.Kind == agentcli.AfterTool:
-		err = o.Governor.After(ctx, c, resultOf(e, a))
-	case e.Kind == agentcli.SessionBegin:
-		a.Context, a.Warning, err = o.Governor.Begin(ctx, session)
+	case event.Kind == agentcli.BeforeTool:
+		return answerOf(o.Governor.Before(ctx, call))
+	case event.Kind == agentcli.AfterTool:
+		err = o.Governor.After(ctx, call, resultOf(event, reply))
+	case event.Kind == agentcli.SessionBegin:
+		reply.Context, reply.Warning, err = o.Governor.Begin(ctx, session)
 	default:
 		err = o.Governor.End(ctx, session)
 	}
 
 	if err != nil {
-		a.Warning = "bizra could not record this: " + govern.Explain(err)
+		reply.Warning = "bizra could not record this: " + govern.Explain(err)
 	}
-	return a
+	return reply
 }
 
 func (o *Options) open() (err error) {

@@ -16,7 +16,8 @@ const noteTextBytesMax = 400
 func memoriesFor(c *govern.Call) func(context.Context, *govern.Governor) []govern.Note {
 	return func(ctx context.Context, g *govern.Governor) (notes []govern.Note) {
 		// A laptop is often offline, and the session starts all the same.
-		all, _ := memory.New(g, c.Agent, c.Folder).Recall(ctx, "", govern.NotesMax, memory.ScopeProject, memory.ScopePerson)
+		memories := memory.New(g, c.Agent, c.Folder)
+		all, _ := memories.Recall(ctx, "", govern.NotesMax, memory.ScopeProject, memory.ScopePerson)
 		for i := range all {
 			all[i].Text = format.Clip(all[i].Text, noteTextBytesMax)
 			notes = append(notes, govern.Note{ID: all[i].ID, Line: strings.TrimSpace(memory.Quote(all[i]))})

@@ -72,7 +72,9 @@ func replay(j *govern.Judge, line []byte) Replayed {
 		err = errors.New(`"files" must be an object with the text of each file, such as {"package.json": "{}"}`)
 	}
 	if err != nil {
-		got.Verdict, got.Rule, got.Problem = effect.Deny, ruleUnreadable, err.Error()
+		got.Verdict = effect.Deny
+		got.Rule = ruleUnreadable
+		got.Problem = err.Error()
 		return got
 	}
 	if e.Kind != agentcli.BeforeTool {

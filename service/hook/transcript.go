@@ -56,9 +56,11 @@ func readTranscript(name string, yield func(pastCall) bool) (skipped int, err er
 		case len(text) == 0:
 		case len(text) > agentcli.EventBytesMax || text[0] != '{' || text[len(text)-1] != '}':
 			skipped++
-		case !has(`"tool_use"`) && !has(`_call"`) && !has(`"turn_context"`) && !has(`"session_meta"`): // most lines; decoding them is slow
+		case !has(`"tool_use"`) && !has(`_call"`) && !has(`"turn_context"`) && !has(`"session_meta"`):
+			// Most lines are of this kind, and decoding them is slow.
 		default:
-			if _, broken := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &l)); broken { // other kinds of lines use our names for other types
+			// Only the syntax counts, because other kinds of lines use our names for other types.
+			if _, broken := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &l)); broken {
 				skipped++
 			}
 		}
@@ -119,7 +121,8 @@ func (p *codexItem) call(folder string) pastCall {
 	switch {
 	case c.tool == "apply_patch":
 		command(cmp.Or[any](args["input"], p.Input))
-	case args == nil || c.tool == "write_stdin": // a free text is a script, and the transcript lacks the calls that it made
+	case args == nil || c.tool == "write_stdin":
+		// A free text is a script, and the transcript lacks the calls that it made.
 		c.unseen = true
 	case p.Type == "local_shell_call" || c.tool == "exec_command" || c.tool == "shell" || c.tool == "shell_command":
 		c.tool = "Bash"

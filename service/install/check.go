@@ -29,7 +29,7 @@ type FolderCheck struct {
 func CheckFolders(
 	ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string),
 ) ([]FolderCheck, error) {
-	h, clis, err := cfg.settingsOf(names)
+	hook, clis, err := cfg.settingsOf(names)
 	if err != nil {
 		return nil, err
 	}
@@ -41,18 +41,12 @@ func CheckFolders(
 
 	var results []FolderCheck
 	for _, folder := range folders {
-		if info, err := os.Stat(folder); err != nil && agentcli.Lookup(folder) != nil {
-			return nil, usage.Errorf("%s is not a folder: to check only this agent CLI, use --cli %s", folder, folder)
-		} else if err != nil || !info.IsDir() {
-			return nil, usage.Errorf("%s is not a folder", folder)
-		}
-
-		if folder, err = filepath.Abs(folder); err != nil {
+		if folder, err = absoluteFolder(folder); err != nil {
 			return nil, err
 		}
 
 		for _, c := range clis {
-			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(h.Env, folder)})
+			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, folder)})
 		}
 	}
 
@@ -70,11 +64,23 @@ func CheckFolders(
 					begin(r.CLI, r.Folder)
 					beginning.Unlock()
 				}
-				r.Result = doctor.Check(ctx, c, h, r.Folder)
+				r.Result = doctor.Check(ctx, c, hook, r.Folder)
 			}
 		})
 	}
 
 	checks.Wait()
 	return results, nil
+}
+
+// absoluteFolder returns the absolute path of a folder that the user has named, or a usage error if it is none.
+func absoluteFolder(folder string) (string, error) {
+	info, err := os.Stat(folder)
+	if err != nil && agentcli.Lookup(folder) != nil {
+		return "", usage.Errorf("%s is not a folder: to check only this agent CLI, use --cli %s", folder, folder)
+	}
+	if err != nil || !info.IsDir() {
+		return "", usage.Errorf("%s is not a folder", folder)
+	}
+	return filepath.Abs(folder)
 }

@@ -146,6 +146,13 @@ func ChangeHooks(ctx context.Context, cfg Config, change HookChange) ([]ChangedS
 	if agreed, err := change.Agree(all); err != nil || !agreed {
 		return nil, err
 	}
+	return applyHooks(ctx, cfg, change, plans, all)
+}
+
+// applyHooks applies the plans, and notes in all, which has the same order, whose settings have changed.
+func applyHooks(
+	ctx context.Context, cfg Config, change HookChange, plans []*agentcli.Plan, all []ChangedSettings,
+) ([]ChangedSettings, error) {
 	if !change.Remove {
 		if err := home.CheckOwner(string(cfg.Dir)); err != nil {
 			return nil, err

@@ -152,7 +152,9 @@ func (h Config) installPrograms() (changed bool, err error) {
 			from = filepath.Join(filepath.Dir(self), name)
 		}
 		if _, err := os.Stat(from); err != nil {
-			return changed, fmt.Errorf("%s is missing beside %s: run `make build` in bizra's source folder, which makes all programs, and then `bin/bizra up`", name, filepath.Base(self))
+			return changed, fmt.Errorf("%s is missing beside %s: "+
+				"run `make build` in bizra's source folder, which makes all programs, and then `bin/bizra up`",
+				name, filepath.Base(self))
 		}
 
 		copied, err := copyProgram(from, h.Dir.Path(userdir.Programs, name))

@@ -54,7 +54,8 @@ func Join(ctx context.Context, cfg Config, o JoinOptions) (*Membership, error) {
 
 	switch {
 	case o.Address == "" && now == nil:
-		return nil, usage.Errorf("name a node of the region by its multiaddr, such as /ip4/192.0.2.1/tcp/4420/p2p/12D3KooW…; an operator gets it from `bizra status`")
+		return nil, usage.Errorf("name a node of the region by its multiaddr, " +
+			"such as /ip4/192.0.2.1/tcp/4420/p2p/12D3KooW…; an operator gets it from `bizra status`")
 	case o.Address == "":
 		return h.renameInTeam(ctx, now, config.Name)
 	}
@@ -95,17 +96,7 @@ func (h *installation) join(
 	if err != nil {
 		return nil, err
 	}
-	if now != nil {
-		if agreed, err := h.agreesToDivert(ctx, "the former region "+now.Name(), "the ledger at that address"); err != nil || !agreed {
-			return nil, err
-		}
-	}
-
-	rules, err := h.governor.Policy()
-	if err != nil {
-		return nil, err
-	}
-	if agreed, err := h.User.AgreeToJoin("region "+next.Name(), rules.Rules, next.Parsed.Constitution.Rules); err != nil || !agreed {
+	if agreed, err := h.agreesToJoin(ctx, now, next); err != nil || !agreed {
 		return nil, err
 	}
 
@@ -127,16 +118,34 @@ func (h *installation) join(
 
 	h.noteUnsent(unsent, next.Name())
 	if now == nil {
-		h.User.Note("Earlier memories and proofs stay in this machine's own ledger, which only `bizra join --leave` opens again.")
+		h.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
+			"which only `bizra join --leave` opens again.")
 	}
 	return h.membership(ctx, next)
+}
+
+// agreesToJoin asks the user about the records that wait for the region now, if any, and about the rules of next.
+func (h *installation) agreesToJoin(ctx context.Context, now, next *team.Team) (bool, error) {
+	if now != nil {
+		agreed, err := h.agreesToDivert(ctx, "the former region "+now.Name(), "the ledger at that address")
+		if err != nil || !agreed {
+			return false, err
+		}
+	}
+
+	rules, err := h.governor.Policy()
+	if err != nil {
+		return false, err
+	}
+	return h.User.AgreeToJoin("region "+next.Name(), rules.Rules, next.Parsed.Constitution.Rules)
 }
 
 // renameInTeam gives this machine another name in the region that it has joined. A region accepts a key
 // under one name only, so this machine and its agents also get new keys.
 func (h *installation) renameInTeam(ctx context.Context, t *team.Team, name string) (*Membership, error) {
 	if name != h.governor.Config.Name {
-		if _, err := h.move(ctx, t.KeyName(), t.KeyName(), name, func() error { return team.MakeKey(h.Dir) }); err != nil {
+		makeKey := func() error { return team.MakeKey(h.Dir) }
+		if _, err := h.move(ctx, t.KeyName(), t.KeyName(), name, makeKey); err != nil {
 			return nil, err
 		}
 	}
@@ -153,8 +162,11 @@ func (h Config) noteUnsent(unsent int, region string) {
 func (h *installation) addAddress(ctx context.Context, now *team.Team, address string) error {
 	state, err := now.Meet(ctx, address, team.KnownVoters(h.Dir), h.Version)
 	if errors.Is(err, discover.ErrNotVoter) {
-		return fmt.Errorf("%w\nName a voter. If this is one, the operators that this machine knows did not choose it, and it may have another ledger of the same name. "+
-			"To use it anyway, ask an operator for the digest that `bizra federation show` prints, and add --pin DIGEST", err)
+		return fmt.Errorf("%w\nName a voter. If this is one, "+
+			"the operators that this machine knows did not choose it, "+
+			"and it may have another ledger of the same name. "+
+			"To use it anyway, ask an operator for the digest that `bizra federation show` prints, "+
+			"and add --pin DIGEST", err)
 	}
 	if err != nil {
 		return err
@@ -183,9 +195,11 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 		return err == nil, err
 	}
 
-	h.User.Note("Waiting for %s: %s. They would go to %s instead.", from, format.Count(len(s.Unsent), "record", "records"), to)
+	h.User.Note("Waiting for %s: %s. They would go to %s instead.",
+		from, format.Count(len(s.Unsent), "record", "records"), to)
 	h.User.Note("If the region's servers have changed, `bizra join ADDRESS` with a new address delivers them.")
-	return h.User.Agree("Send them to "+to+"?", usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from))
+	unattended := usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from)
+	return h.User.Agree("Send them to "+to+"?", unattended)
 }
 
 // Leave sends new records to this machine's own region again. It returns the number of records that the team did not
@@ -234,7 +248,8 @@ func (h *installation) move(ctx context.Context, from, to, name string, change f
 	if err == nil {
 		err = h.signTeam(key)
 	}
-	return unsent, errors.Join(err, h.start(ctx, false)) // even after an error, otherwise records would never be submitted
+	// The service starts even after an error. Otherwise the records would never be submitted.
+	return unsent, errors.Join(err, h.start(ctx, false))
 }
 
 // moveRecords is move without stopping and starting the service, which must not run.

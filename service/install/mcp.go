@@ -38,7 +38,8 @@ func (u *upRun) offerToWrap() ([]*agentcli.MCPClient, error) {
 		return nil, nil
 	}
 
-	u.User.Note("These clients have no hook. bizra can govern their MCP servers, by putting `bizra mcp` before their commands.\n"+
+	u.User.Note("These clients have no hook. "+
+		"bizra can govern their MCP servers, by putting `bizra mcp` before their commands.\n"+
 		"It keeps everything else in the files, and \"bizra down\" undoes it.%s", text.String())
 	if agreed, err := u.User.Confirm("Wrap these servers?", false); err != nil || !agreed {
 		return nil, err
@@ -58,10 +59,12 @@ func (h Config) unwrapMCP() error {
 // offerMemory reports whether the user wants the memory tools. It asks only when a CLI gets the hook. [UpOptions.Yes]
 // is no consent.
 func (u *upRun) offerMemory() (bool, error) {
-	if u.Memory || !u.Terminal || u.Yes || !slices.ContainsFunc(u.clis, func(c governed) bool { return !c.install.Empty() }) {
+	getsHook := func(c governed) bool { return !c.install.Empty() }
+	if u.Memory || !u.Terminal || u.Yes || !slices.ContainsFunc(u.clis, getsHook) {
 		return u.Memory, nil
 	}
-	u.User.Note("bizra can give your agents the tools remember, recall and forget, by adding an MCP server to their settings.\n" +
+	u.User.Note("bizra can give your agents the tools remember, recall and forget, " +
+		"by adding an MCP server to their settings.\n" +
 		"\"bizra up --memory\" does that later, and \"bizra down\" removes it.")
 	return u.User.Confirm("Add the memory tools?", false)
 }

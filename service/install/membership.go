@@ -17,9 +17,10 @@ import (
 
 // Membership says whether the region that a user has joined knows the agents of this machine.
 type Membership struct {
-	Region       string   `json:"region"`
-	Federation   string   `json:"federation"`
-	Unregistered []string `json:"unregistered"`      // agents that the region does not know, as options of `bizra agent register`
+	Region     string `json:"region"`
+	Federation string `json:"federation"`
+	// Unregistered lists the agents that the region does not know, as options of `bizra agent register`.
+	Unregistered []string `json:"unregistered"`
 	Problem      string   `json:"problem,omitempty"` // why the region does not answer
 
 	Silent bool  `json:"-"` // the region cannot say whom it knows
@@ -38,7 +39,7 @@ const (
 
 // membership asks the region about each agent of this machine.
 func (h *installation) membership(ctx context.Context, t *team.Team) (*Membership, error) {
-	m := &Membership{Region: t.Region, Federation: t.Parsed.Name, Unregistered: []string{}}
+	result := &Membership{Region: t.Region, Federation: t.Parsed.Name, Unregistered: []string{}}
 	agents, err := h.teamAgents(ctx)
 	if err != nil {
 		return nil, err
@@ -51,32 +52,45 @@ func (h *installation) membership(ctx context.Context, t *team.Team) (*Membershi
 	for i, a := range agents {
 		known, err := h.client.Agent(ctx, a.ID)
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
-			m.Problem, m.Silent = problemOf(err), !team.IsMachineUnknown(err)
-			if m.Silent {
-				return m, nil
+			result.Problem = problemOf(err)
+			result.Silent = !team.IsMachineUnknown(err)
+			if result.Silent {
+				return result, nil
 			}
 		}
 
 		if err == nil && known.PublicKey != a.Key.String() {
-			return nil, fmt.Errorf("region %s has another key for agent %s, perhaps of another machine with the same name: `bizra join --name NAME` gives this one a new name", t.Name(), a.ID)
+			return nil, fmt.Errorf("region %s has another key for agent %s, "+
+				"perhaps of another machine with the same name: `bizra join --name NAME` gives this one a new name",
+				t.Name(), a.ID)
 		}
-		if (err != nil || approves && i > 0 && known.Owner == a.ID) && (!open || approves) { // an agent that registered itself is its own owner
-			flag := "--agent "
-			switch {
-			case a.Approver:
-				flag = "--approver-agent "
-			case open || err == nil: // its records are accepted
-			case i == 0: // this machine, which sends the records of all agents
-				m.Waits = AllRecordsWait
-			case len(m.Unregistered) == 0:
-				m.Waits = SomeRecordsWait
-			}
 
-			m.Unregistered = append(m.Unregistered, flag+a.ID+"="+a.Key.String())
+		// An agent that registered itself is its own owner.
+		lacksOwner := err == nil && approves && i > 0 && known.Owner == a.ID
+		needsOperator := !open || approves
+		if (err != nil || lacksOwner) && needsOperator {
+			accepted := open || err == nil
+			result.addUnregistered(a, i == 0, accepted)
 		}
 	}
 
-	return m, nil
+	return result, nil
+}
+
+// addUnregistered notes an agent that an operator must register. accepted says that its records need not wait for that.
+func (m *Membership) addUnregistered(agent operate.Agent, isMachine, accepted bool) {
+	flag := "--agent "
+	switch {
+	case agent.Approver:
+		flag = "--approver-agent "
+	case accepted:
+	case isMachine: // it sends the records of all agents
+		m.Waits = AllRecordsWait
+	case len(m.Unregistered) == 0:
+		m.Waits = SomeRecordsWait
+	}
+
+	m.Unregistered = append(m.Unregistered, flag+agent.ID+"="+agent.Key.String())
 }
 
 // registrationOpen reports whether agents register themselves in the region. If it does not answer, the document from

@@ -22,7 +22,8 @@ import (
 )
 
 // Unprotected says what it means that the user has chosen no passphrase.
-const Unprotected = "NOT protected: without a passphrase, any program of yours can switch the guard off; run `bizra up --approver` in a terminal"
+const Unprotected = "NOT protected: without a passphrase, any program of yours can switch the guard off; " +
+	"run `bizra up --approver` in a terminal"
 
 // Sign signs the changes of the settings that the user has made by hand, and returns their names.
 func Sign(ctx context.Context, cfg Config, g *govern.Governor) ([]string, error) {
@@ -159,7 +160,8 @@ func (h *installation) signTeam(key pci.Signer) error {
 // an agent may have made.
 func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) error {
 	if slices.Contains(changedNames(g.Unsigned(nil)), settings.SettingModels) {
-		return errors.New(settings.FileModels + " has changes without your signature: check and sign them with `bizra hook sign`, or undo them")
+		return errors.New(settings.FileModels + " has changes without your signature: " +
+			"check and sign them with `bizra hook sign`, or undo them")
 	}
 
 	path := cfg.Dir.Path(settings.FileModels)
@@ -170,5 +172,6 @@ func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) erro
 	if text, err = models.Add(text, name, tier, address); err != nil {
 		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
-	return cfg.changeSigned(g, func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }, settings.SettingModels)
+	save := func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }
+	return cfg.changeSigned(g, save, settings.SettingModels)
 }

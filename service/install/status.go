@@ -24,16 +24,17 @@ const (
 
 // Status describes a user's service and hooks.
 type Status struct {
-	Home       string            `json:"home"`
-	Process    int               `json:"process"`     // id of the service's process; 0 if it does not run
-	Stopped    bool              `json:"stopped"`     // by `bizra down`
-	HookBroken string            `json:"hook_broken"` // program of the hook that is missing or not executable
-	Restarts   string            `json:"restarts"`
-	Log        string            `json:"log"` // command that shows the service's log
-	Governed   []string          `json:"governed"`
-	Ungoverned []string          `json:"ungoverned"`                // CLIs without the hook
-	Faults     []string          `json:"settings_faults,omitempty"` // why settings cannot have the hook
-	Off        []string          `json:"hooks_off,omitempty"`       // CLIs with a setting that can turn hooks off in the current folder
+	Home       string   `json:"home"`
+	Process    int      `json:"process"`     // id of the service's process; 0 if it does not run
+	Stopped    bool     `json:"stopped"`     // by `bizra down`
+	HookBroken string   `json:"hook_broken"` // program of the hook that is missing or not executable
+	Restarts   string   `json:"restarts"`
+	Log        string   `json:"log"` // command that shows the service's log
+	Governed   []string `json:"governed"`
+	Ungoverned []string `json:"ungoverned"`                // CLIs without the hook
+	Faults     []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
+	// Off lists the CLIs with a setting that can turn hooks off in the current folder.
+	Off        []string          `json:"hooks_off,omitempty"`
 	Mode       string            `json:"mode"`
 	Protected  bool              `json:"protected"`          // settings need the approver's signature
 	Unsigned   []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
@@ -46,40 +47,43 @@ type Status struct {
 	WordsOnly  bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
 	Unsent     int               `json:"unsent"`
 	Oldest     *outbox.Unsent    `json:"oldest_unsent,omitempty"`
-	Refused    int               `json:"refused"`                         // records that the region did not take in full
-	Denied     map[string]string `json:"denied,omitempty"`                // why all calls of an agent are denied, by agent_id
-	Waiting    int               `json:"waiting"`                         // calls that wait for an approval
-	NoApproval bool              `json:"approver_unregistered,omitempty"` // the team's region does not know the user's approver key
-	Calls      []client.Call     `json:"calls"`                           // the newest
+	// Refused counts the records that the region did not take in full.
+	Refused int `json:"refused"`
+	// Denied says why all calls of an agent are denied, by agent_id.
+	Denied  map[string]string `json:"denied,omitempty"`
+	Waiting int               `json:"waiting"` // calls that wait for an approval
+	// NoApproval says that the team's region does not know the user's approver key.
+	NoApproval bool          `json:"approver_unregistered,omitempty"`
+	Calls      []client.Call `json:"calls"` // the newest
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
 }
 
 // ReadStatus returns the status of a user who has run [Up].
 func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
-	h, err := cfg.open(ctx)
+	inst, err := cfg.open(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	s := &Status{
-		Home:       string(h.Dir),
-		Log:        h.manager.Log(),
-		Process:    h.Dir.Process(),
+	status := &Status{
+		Home:       string(inst.Dir),
+		Log:        inst.manager.Log(),
+		Process:    inst.Dir.Process(),
 		Region:     userdir.LocalRegion,
 		Governed:   []string{},
 		Ungoverned: []string{},
 	}
 
-	s.Stopped = s.Process == 0 && h.Dir.Has(userdir.Stopped)
+	status.Stopped = status.Process == 0 && inst.Dir.Has(userdir.Stopped)
 	for _, name := range []string{"bizra-guard", "bizra-hook"} {
-		if _, err := exec.LookPath(h.Dir.Path(userdir.Programs, name)); err != nil && !s.Stopped {
-			s.HookBroken = h.Dir.Path(userdir.Programs, name)
+		if _, err := exec.LookPath(inst.Dir.Path(userdir.Programs, name)); err != nil && !status.Stopped {
+			status.HookBroken = inst.Dir.Path(userdir.Programs, name)
 		}
 	}
 
-	s.Restarts, _ = h.manager.Restarts(ctx)
-	clis, err := h.findGoverned(ctx)
+	status.Restarts, _ = inst.manager.Restarts(ctx)
+	clis, err := inst.findGoverned(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -87,42 +91,42 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	for _, c := range clis {
 		switch {
 		case c.fault != nil:
-			s.Faults = append(s.Faults, c.fault.Error())
+			status.Faults = append(status.Faults, c.fault.Error())
 			fallthrough
 		case !c.install.Empty():
-			s.Ungoverned = append(s.Ungoverned, c.Title)
+			status.Ungoverned = append(status.Ungoverned, c.Title)
 		case c.off != "":
-			s.Off = append(s.Off, c.Title+" in this folder: "+c.off)
+			status.Off = append(status.Off, c.Title+" in this folder: "+c.off)
 		default:
-			s.Governed = append(s.Governed, c.Title)
+			status.Governed = append(status.Governed, c.Title)
 		}
 	}
 
-	if s.MCP, err = h.findMCPClients(); err != nil {
+	if status.MCP, err = inst.findMCPClients(); err != nil {
 		return nil, err
 	}
 
-	joined, err := team.Read(h.Dir)
+	joined, err := team.Read(inst.Dir)
 	if err != nil {
 		return nil, err
 	}
-	if joined != nil && team.CheckSigned(h.Dir) == nil {
-		s.Joined = true
-		s.Region = joined.Region
-		s.Federation = joined.Parsed.Name
+	if joined != nil && team.CheckSigned(inst.Dir) == nil {
+		status.Joined = true
+		status.Region = joined.Region
+		status.Federation = joined.Parsed.Name
 	}
 
-	if s.Process != 0 {
-		s.askNode(ctx, h.client)
+	if status.Process != 0 {
+		status.askNode(ctx, inst.client)
 	}
-	if s.Process != 0 && s.Problem == "" {
-		if s.NoApproval, err = h.approverUnregistered(ctx); err != nil {
+	if status.Process != 0 && status.Problem == "" {
+		if status.NoApproval, err = inst.approverUnregistered(ctx); err != nil {
 			return nil, err
 		}
 	}
 
-	err = s.readRecords(ctx, h.governor)
-	return s, err
+	err = status.readRecords(ctx, inst.governor)
+	return status, err
 }
 
 // askNode reads the size of the ledger from the node.
@@ -148,8 +152,8 @@ func problemOf(err error) string {
 	return err.Error()
 }
 
-func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
-	of, err := g.Status()
+func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) error {
+	of, err := governor.Status()
 	if err != nil {
 		return err
 	}
@@ -160,7 +164,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 	s.Denied = of.Denied
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
-	to, err := calllog.Receiver(g)
+	to, err := calllog.Receiver(governor)
 	s.Receiver = to.URL
 	if err != nil {
 		s.Faults = append(s.Faults, err.Error())
@@ -169,7 +173,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 		s.Oldest = &of.Unsent[0]
 	}
 
-	for _, w := range g.Approvals().WaitingCalls() {
+	for _, w := range governor.Approvals().WaitingCalls() {
 		if !w.Approved() {
 			s.Waiting++
 		}
@@ -181,7 +185,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 		defer cancel()
 	}
 
-	calls, err := (&calllog.Log{Governor: g}).List(ctx, client.ActivityQuery{Limit: callsShown})
+	calls, err := (&calllog.Log{Governor: governor}).List(ctx, client.ActivityQuery{Limit: callsShown})
 	if errors.Is(err, calllog.ErrNoAnswer) { // the status of a service that hangs matters more than its calls
 		return nil
 	}

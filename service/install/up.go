@@ -69,63 +69,70 @@ type upRun struct {
 
 // Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
 func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
-	u := &upRun{installation: &installation{Config: cfg}, UpOptions: o}
-	if u.clis, err = cfg.findGoverned(ctx); err != nil {
+	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o}
+	if run.clis, err = cfg.findGoverned(ctx); err != nil {
 		return nil, err
 	}
 
-	for _, c := range u.clis {
+	for _, c := range run.clis {
 		if c.fault != nil {
 			return nil, c.fault
 		}
 	}
 
-	if agreed, err := u.ask(); err != nil || !agreed {
+	if agreed, err := run.ask(); err != nil || !agreed {
 		return nil, err
 	}
-	if u.Memory, err = u.offerMemory(); err != nil {
+	if run.Memory, err = run.offerMemory(); err != nil {
 		return nil, err
 	}
 
-	toWrap, err := u.offerToWrap()
+	toWrap, err := run.offerToWrap()
 	if err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(string(cfg.Dir), userdir.DirMode); err != nil {
 		return nil, fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
-	if err := u.repair(); err != nil {
+	if err := run.repair(); err != nil {
 		return nil, err
 	}
-	if u.installation, err = cfg.open(ctx); err != nil {
+	if run.installation, err = cfg.open(ctx); err != nil {
 		return nil, err
 	}
-	if err := u.prepareRegion(ctx); err != nil {
+	if err := run.prepareRegion(ctx); err != nil {
 		return nil, err
 	}
-	if err := u.startService(ctx); err != nil {
+	if err := run.startService(ctx); err != nil {
 		return nil, err
 	}
+	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
+		return nil, err
+	}
+	return run.result(ctx)
+}
 
+// changeSettings installs the hooks and the memory tools, and wraps the MCP servers of some clients.
+func (u *upRun) changeSettings(ctx context.Context, cfg Config, toWrap []*agentcli.MCPClient) error {
 	for _, c := range u.clis {
 		if err := c.install.Apply(ctx); err != nil {
-			return nil, err
+			return err
 		}
 	}
 
 	if u.Memory {
 		if err := cfg.setMemory(true); err != nil {
-			return nil, err
+			return err
 		}
 	}
 
 	for _, c := range toWrap {
 		if err := c.Wrap(); err != nil {
-			return nil, err
+			return err
 		}
 	}
 
-	return u.result(ctx)
+	return nil
 }
 
 // repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
@@ -133,7 +140,9 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 func (u *upRun) repair() error {
 	idle := (!u.Dir.HasRegion() || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
 	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
-		if err := errors.Join(settings.ForgetSignature(string(u.Dir)), durable.RemoveIfExists(u.Dir.Path(settings.FileApprover+".pub"))); err != nil {
+		signatureErr := settings.ForgetSignature(string(u.Dir))
+		keyErr := durable.RemoveIfExists(u.Dir.Path(settings.FileApprover + ".pub"))
+		if err := errors.Join(signatureErr, keyErr); err != nil {
 			return err
 		}
 	}
@@ -163,16 +172,19 @@ func (u *upRun) ask() (bool, error) {
 	case text.Len() == 0 || u.Yes:
 		return true, nil
 	case !u.Terminal:
-		return false, fmt.Errorf("`bizra up` adds its hook to these settings, and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
+		return false, fmt.Errorf("`bizra up` adds its hook to these settings, "+
+			"and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
 	}
 
-	u.User.Note("bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
+	u.User.Note("bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, "+
+		"and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
 	return u.User.Confirm("Go on?", true)
 }
 
 // prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
 func (u *upRun) prepareRegion(ctx context.Context) error {
-	if !u.Dir.Has(settings.FileApprover) && u.Terminal && !u.Yes && (u.Approver || !u.Dir.HasRegion()) {
+	canAsk := u.Terminal && !u.Yes
+	if !u.Dir.Has(settings.FileApprover) && canAsk && (u.Approver || !u.Dir.HasRegion()) {
 		if u.governor.Protected() {
 			return settings.ErrOtherApprover
 		}
@@ -195,7 +207,8 @@ func (u *upRun) agreeToNewLedger() (bool, error) {
 	if !u.Dir.HasRegion() {
 		return true, nil
 	}
-	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
+	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. " +
+		"So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
 	return u.User.Confirm("Go on?", true)
 }
 
@@ -203,7 +216,8 @@ const passphraseTries = 3
 
 // makeApprover asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
 func (u *upRun) makeApprover(path string) error {
-	u.User.Note("Choose a passphrase for approving calls.\nYour agents run as your user, so without one they could approve their own calls, or switch the guard off.")
+	u.User.Note("Choose a passphrase for approving calls.\nYour agents run as your user, " +
+		"so without one they could approve their own calls, or switch the guard off.")
 	for range passphraseTries {
 		first, err := u.User.Passphrase("passphrase (empty: decide later): ")
 		if err != nil || len(first) == 0 {
@@ -261,14 +275,18 @@ func (u *upRun) configureHooks() error {
 		return err
 	}
 
-	was, next, unsigned := u.governor.Config, u.governor.Config, u.governor.Unsigned(nil)
+	was := u.governor.Config
+	next := u.governor.Config
+	unsigned := u.governor.Unsigned(nil)
 	u.configure(&next)
 	if slices.Equal(was.Nodes, next.Nodes) && was.Mode == next.Mode && len(unsigned) == 0 {
 		return nil
 	}
 
 	change := func() error { return u.governor.Configure(u.configure) }
-	if !u.governor.Accepts(settings.SettingNodes, u.Dir.URL()) || next.Mode == settings.Observe && !u.governor.Accepts(settings.SettingMode, settings.Observe) {
+	nodesSigned := u.governor.Accepts(settings.SettingNodes, u.Dir.URL())
+	modeSigned := next.Mode != settings.Observe || u.governor.Accepts(settings.SettingMode, settings.Observe)
+	if !nodesSigned || !modeSigned {
 		return u.changeSigned(u.governor, change, settings.SettingNodes, settings.SettingMode)
 	}
 
@@ -279,7 +297,8 @@ func (u *upRun) configureHooks() error {
 // bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
 // Without an approver, nobody has the operator's key.
 func (h Config) bootstrapRegion() error {
-	f, err := bootstrap.Open(userdir.LocalRegion, bootstrap.Shape{Voters: 1}, userdir.LocalRegion) // only this user can reach the region
+	// The region is open, because only this user can reach it.
+	f, err := bootstrap.Open(userdir.LocalRegion, bootstrap.Shape{Voters: 1}, userdir.LocalRegion)
 	if err != nil {
 		return err
 	}
@@ -304,7 +323,7 @@ func (h Config) bootstrapRegion() error {
 // operators. If there was no approver then, nobody has a key that could change the list.
 func (u *upRun) replaceOperator(ctx context.Context) error {
 	public, chosen, err := u.Dir.Approver()
-	if err != nil || chosen && !u.governor.IsApprover(public) {
+	if err != nil || (chosen && !u.governor.IsApprover(public)) {
 		return errors.Join(err, settings.ErrOtherApprover)
 	}
 	if !chosen {
@@ -322,7 +341,8 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		if err := os.Rename(region, closed); err != nil {
 			return fmt.Errorf("put the old ledger away: %w", err)
 		}
-		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.", format.Tilde(closed))
+		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.",
+			format.Tilde(closed))
 		return u.bootstrapRegion()
 	}
 
@@ -402,10 +422,13 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
 		if dir := enroll.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
-			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: stop that `bizra node` first", format.Tilde(dir))
+			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
+				"stop that `bizra node` first", format.Tilde(dir))
 		}
-		unattended := fmt.Errorf("--purge deletes %v with all records and keys, and there is no terminal to ask you: confirm with --yes", cfg.Dir)
-		if agreed, err := cfg.User.Agree(fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir), unattended); err != nil || !agreed {
+		unattended := fmt.Errorf("--purge deletes %v with all records and keys, "+
+			"and there is no terminal to ask you: confirm with --yes", cfg.Dir)
+		question := fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir)
+		if agreed, err := cfg.User.Agree(question, unattended); err != nil || !agreed {
 			return false, err
 		}
 	}

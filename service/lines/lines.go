@@ -89,7 +89,7 @@ type call struct {
 // serve handles requests until the input or the context ends. Then it ends all sessions.
 // It cannot interrupt a read or a write, so after the end of the context those goroutines last until the process exits.
 func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
-	s := &server{
+	srv := &server{
 		governor: g, sessions: map[string]*session{}, done: make(chan func()),
 		judging: make(chan struct{}, parallelMax), recording: make(chan struct{}, parallelMax),
 	}
@@ -100,35 +100,35 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 	go write(out, answers, written)
 	stopped := ctx.Done()
 	work := context.WithoutCancel(ctx)
-	for requests != nil || s.working > 0 || len(s.sessions) > 0 || len(s.answers) > 0 && stopped != nil {
-		if requests == nil && s.working == 0 {
-			for _, open := range s.sessions {
-				s.end(work, open)
+	for requests != nil || srv.hasWork(stopped != nil) {
+		if requests == nil && srv.working == 0 {
+			for _, open := range srv.sessions {
+				srv.end(work, open)
 			}
 		}
 
 		next := requests
 		first := answer{}
 		send := chan answer(nil)
-		if s.working+len(s.answers) >= workingMax || s.workingBytes >= heldBytesMax {
+		if srv.working+len(srv.answers) >= workingMax || srv.workingBytes >= heldBytesMax {
 			next = nil
 		}
-		if len(s.answers) > 0 {
-			first = s.answers[0]
+		if len(srv.answers) > 0 {
+			first = srv.answers[0]
 			send = answers
 		}
 
 		select {
 		case r, ok := <-next:
 			if ok {
-				s.handle(work, r)
+				srv.handle(work, r)
 			} else {
 				requests = nil
 			}
-		case then := <-s.done:
+		case then := <-srv.done:
 			then()
 		case send <- first:
-			s.answers = s.answers[1:]
+			srv.answers = srv.answers[1:]
 		case <-stopped:
 			requests = nil
 			stopped = nil
@@ -140,6 +140,14 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 	case <-written:
 	case <-ctx.Done():
 	}
+}
+
+// hasWork reports whether anything is left to do after the last request. Answers count only while they are wanted.
+func (s *server) hasWork(answersWanted bool) bool {
+	if s.working > 0 || len(s.sessions) > 0 {
+		return true
+	}
+	return answersWanted && len(s.answers) > 0
 }
 
 func read(ctx context.Context, from io.Reader, requests chan<- *request) {
@@ -187,7 +195,8 @@ func (s *server) handle(ctx context.Context, r *request) {
 	case r.op == "effects":
 		s.derive(r)
 	case s.running >= runningMax || s.runningBytes+r.size > heldBytesMax:
-		s.deny(r, "%d calls with %d bytes have begun and not finished, which is the limit: send finish for each call that ran", s.running, s.runningBytes)
+		s.deny(r, "%d calls with %d bytes have begun and not finished, which is the limit: "+
+			"send finish for each call that ran", s.running, s.runningBytes)
 	default:
 		if open == nil {
 			open = s.open(ctx, &r.call)
@@ -261,21 +270,22 @@ func (s *server) open(ctx context.Context, c *govern.Call) *session {
 
 // begin judges a call. It waits for a finish of the same call, because otherwise one approval could let the call run
 // twice.
-func (s *server) begin(ctx context.Context, open *session, r *request) {
-	open.Agent = r.call.Agent
-	open.Folder = r.call.Folder
-	c := open.calls[r.call.ID]
-	if c == nil {
-		c = &call{}
-		open.calls[r.call.ID] = c
+func (s *server) begin(ctx context.Context, open *session, req *request) {
+	open.Agent = req.call.Agent
+	open.Folder = req.call.Folder
+	state := open.calls[req.call.ID]
+	if state == nil {
+		state = &call{}
+		open.calls[req.call.ID] = state
 	}
 
-	s.count(r, 1)
+	s.count(req, 1)
 	var d govern.Decision
 	var this chan struct{}
-	this = s.start(s.judging, r.size, []chan struct{}{open.ended, c.last}, func() { d = s.Before(ctx, &r.call) }, func() {
+	judge := func() { d = s.Before(ctx, &req.call) }
+	this = s.start(s.judging, req.size, []chan struct{}{open.ended, state.last}, judge, func() {
 		a := answer{
-			ID:       r.id,
+			ID:       req.id,
 			Decision: "deny",
 			Rule:     d.Rule,
 			Reason:   d.Reason,
@@ -284,21 +294,21 @@ func (s *server) begin(ctx context.Context, open *session, r *request) {
 			Warning:  d.Warning,
 		}
 
-		over := r
+		over := req
 		if d.Verdict == effect.Allow {
 			a.Decision = "allow"
-			over = c.allowed
-			c.allowed = r
+			over = state.allowed
+			state.allowed = req
 		} else if d.Approval != "" {
 			a.Decision = "wait"
 		}
 
 		s.answers = append(s.answers, a)
 		s.count(over, -1)
-		open.forget(r.call.ID, c, this)
+		open.forget(req.call.ID, state, this)
 	})
 
-	c.last = this
+	state.last = this
 }
 
 // count adds a begin to the running calls, or with -1 removes it. r may be nil.
@@ -316,7 +326,8 @@ func (open *session) forget(id string, c *call, done chan struct{}) {
 	}
 }
 
-const notRunning = "the finish of the call %.40q is ignored: no begin with this session and call was allowed, or the call is over"
+const notRunning = "the finish of the call %.40q is ignored: " +
+	"no begin with this session and call was allowed, or the call is over"
 
 // finish records a result. The results of a session keep their order.
 func (s *server) finish(ctx context.Context, open *session, r *request) {

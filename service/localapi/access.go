@@ -25,8 +25,9 @@ type browserAccess struct {
 	secret       string // value of the cookie
 	pages        http.Handler
 
-	mu  sync.Mutex
-	key string // in the first address; "" after its use, because other users can see the arguments of the browser's process
+	mu sync.Mutex
+	// key is in the first address. It is "" after its use, because other users can see the browser's arguments.
+	key string
 }
 
 func newAccess(host string, pages http.Handler) *browserAccess {
@@ -38,7 +39,8 @@ func (a *browserAccess) address() string { return "http://" + a.host + "/?key=" 
 
 // A browser sends a strict cookie only if the request comes from a page of the same site. So the first response is a
 // page that leads to the next one, and not a redirect.
-const entrance = `<!doctype html><title>bizra</title><meta http-equiv="refresh" content="0;url=/activity"><a href="/activity">Continue</a>`
+const entrance = `<!doctype html><title>bizra</title><meta http-equiv="refresh" content="0;url=/activity">` +
+	`<a href="/activity">Continue</a>`
 
 // ServeHTTP implements [http.Handler].
 func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -49,7 +51,9 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case known && key == "":
 		a.pages.ServeHTTP(w, r)
 	case known, r.URL.Path == "/" && a.use(key):
-		http.SetCookie(w, &http.Cookie{Name: a.cookie, Value: a.secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode}) //nolint:gosec // there is no TLS on loopback
+		http.SetCookie(w, &http.Cookie{ //nolint:gosec // there is no TLS on loopback
+			Name: a.cookie, Value: a.secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		})
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("Referrer-Policy", "no-referrer")
@@ -94,7 +98,8 @@ func (l ownListener) Accept() (net.Conn, error) {
 }
 
 const (
-	notOwn = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\nOnly programs of the user who runs bizra, on the same machine, can connect.\n"
+	notOwn = "HTTP/1.1 403 Forbidden\r\nConnection: close\r\n\r\n" +
+		"Only programs of the user who runs bizra, on the same machine, can connect.\n"
 	// tableReads is how often a connection is looked up. The kernel may leave out a line while other connections open
 	// and close.
 	tableReads = 3

@@ -46,27 +46,27 @@ func WaitingCall(h *govern.Governor, id string) (*approval.Request, error) {
 }
 
 // Approve signs an approval of a call. If limit is 0, it is valid for the next attempt, otherwise for all attempts
-// within that time. With s, it also signs that standing approval, for each agent that this machine has used. Then w may
-// be nil. Approve first checks that the region answers, so that nobody types a passphrase in vain.
+// within that time. With standing, it also signs that approval, for each agent that this machine has used. Then request
+// may be nil. Approve first checks that the region answers, so that nobody types a passphrase in vain.
 func Approve(
 	ctx context.Context,
-	h *govern.Governor,
-	w *approval.Request,
-	s *approval.StandingApproval,
+	governor *govern.Governor,
+	request *approval.Request,
+	standing *approval.StandingApproval,
 	limit time.Duration,
 	userAgent string,
 	open func() (pci.Signer, error),
 ) error {
-	if w != nil {
-		if err := h.Approvals().Check(w); err != nil {
+	if request != nil {
+		if err := governor.Approvals().Check(request); err != nil {
 			return err
 		}
 	}
 
-	c := h.Connect(client.Config{RetriesMax: len(h.Config.Nodes), UserAgent: userAgent})
+	c := governor.Connect(client.Config{RetriesMax: len(governor.Config.Nodes), UserAgent: userAgent})
 	defer c.Close()
 
-	region, err := reachRegion(ctx, h, c)
+	region, err := reachRegion(ctx, governor, c)
 	if err != nil {
 		return err
 	}
@@ -80,13 +80,13 @@ func Approve(
 	defer cancel()
 
 	sign := func(g client.Grant) (approver string, err error) {
-		if err := h.Outbox().Introduce(ctx, g.AgentID); err != nil {
+		if err := governor.Outbox().Introduce(ctx, g.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
 		}
 		return grant(ctx, c, region, key, g)
 	}
-	if s != nil {
-		if err := h.Approvals().ApproveStanding(s, sign); err != nil || w == nil {
+	if standing != nil {
+		if err := governor.Approvals().ApproveStanding(standing, sign); err != nil || request == nil {
 			return err
 		}
 	}
@@ -97,10 +97,10 @@ func Approve(
 	}
 
 	until := time.Now().Add(limit)
-	if w.Approver, err = sign(w.Grant(until, once)); err != nil {
+	if request.Approver, err = sign(request.Grant(until, once)); err != nil {
 		return err
 	}
-	return h.Approvals().Approve(w, until, once)
+	return governor.Approvals().Approve(request, until, once)
 }
 
 // ArgumentText returns the full text of an input member.
@@ -113,7 +113,8 @@ func ApproverID(public [32]byte) string { return "approver-" + hex.EncodeToStrin
 func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no approver key %s: create one with `bizra up --approver`, or name another with --key", format.Tilde(path))
+		return nil, fmt.Errorf("there is no approver key %s: "+
+			"create one with `bizra up --approver`, or name another with --key", format.Tilde(path))
 	}
 	return key, err
 }
@@ -123,11 +124,13 @@ func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (str
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	policy, err := c.Policy(ctx)
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && strings.HasPrefix(h.Config.Nodes[0], "unix:") {
+	op, isNetwork := errors.AsType[*net.OpError](err)
+	if isNetwork && op.Op == "dial" && strings.HasPrefix(h.Config.Nodes[0], "unix:") {
 		return "", errors.New("the service does not run, so it cannot record the approval: run `bizra up`")
 	}
 	if err != nil {
-		return "", fmt.Errorf("the region does not answer, so it cannot record the approval: `bizra status` says why (%w)", err)
+		return "", fmt.Errorf("the region does not answer, so it cannot record the approval: "+
+			"`bizra status` says why (%w)", err)
 	}
 	return policy.Region, nil
 }
@@ -151,9 +154,11 @@ func grant(
 	case r.Accepted():
 		return sender.AgentID, nil
 	case unregistered && r.Code == pci.RejectRoleViolation:
-		return "", fmt.Errorf("region %s does not know your key for approvals yet: `bizra join` shows the command that an operator must run", region)
+		return "", fmt.Errorf("region %s does not know your key for approvals yet: "+
+			"`bizra join` shows the command that an operator must run", region)
 	case r.Reason == "approves-another-owner":
-		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: `bizra join` shows the command that an operator must run", operate.ErrDenied)
+		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: "+
+			"`bizra join` shows the command that an operator must run", operate.ErrDenied)
 	}
 
 	return "", fmt.Errorf("the approval was %w: %w", operate.ErrDenied, r.Err())

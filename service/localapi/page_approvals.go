@@ -39,7 +39,8 @@ func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 			Once:     w.Once,
 		}
 
-		p.Digest, p.Project = w.Digest(), format.Tilde(w.RealProject)
+		p.Digest = w.Digest()
+		p.Project = format.Tilde(w.RealProject)
 		if err := a.home.Approvals().Check(w); err != nil {
 			p.Warning = "Warning: " + err.Error() + "."
 		} else if w.Ending {

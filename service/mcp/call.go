@@ -73,15 +73,15 @@ func (p *proxy) judge(ctx context.Context, r *request) {
 }
 
 // decide returns the call if it may run, and otherwise the answer for the client.
-func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
-	name := r.params.At("name").String()
-	input := r.params.At("arguments")
-	state := r.params.At("requestState")
+func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
+	name := req.params.At("name").String()
+	input := req.params.At("arguments")
+	state := req.params.At("requestState")
 	if input.Kind() == pci.NullKind {
 		input, _ = govern.ParseInput([]byte("{}")) // as a hook reports it
 	}
 
-	c := &call{
+	pending := &call{
 		Call: govern.Call{
 			Agent:   agent,
 			Session: p.session,
@@ -93,58 +93,69 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 		},
 	}
 
-	ours, asked := r.params.At("inputResponses").Get(question)
-	if state.Kind() != pci.NullKind || has(r.params, "inputResponses") {
+	ours, asked := req.params.At("inputResponses").Get(question)
+	if state.Kind() != pci.NullKind || has(req.params, "inputResponses") {
 		p.mu.Lock()
 		earlier := p.take(func(e *call) bool {
-			return e.task == pci.Value{} && e.Tool == c.Tool && e.Input == input && e.state == state
+			return e.task == pci.Value{} && e.Tool == pending.Tool && e.Input == input && e.state == state
 		})
 		p.mu.Unlock()
 		switch {
 		case earlier != nil:
 			return earlier, nil
 		case state.Kind() != pci.NullKind: // the state could make the server run other arguments than these
-			return nil, denial(r, "bizra knows no call with this requestState and these arguments. Make the call again, without requestState.")
+			return nil, denial(req, "bizra knows no call with this requestState and these arguments. "+
+				"Make the call again, without requestState.")
 		case asked && ours.At("action").String() != "accept":
-			return nil, denial(r, "The user has declined this call.")
+			return nil, denial(req, "The user has declined this call.")
 		case asked: // the server did not ask this
-			members := only(r.all, func(string) bool { return true })
-			members["params"] = only(r.params, func(name string) bool { return name != "inputResponses" })
+			members := only(req.all, func(string) bool { return true })
+			members["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
 			p.mu.Lock()
-			r.line = encode(members)
+			req.line = encode(members)
 			p.mu.Unlock()
 		}
 	}
 
-	if err := p.describe(ctx, r, c); err != nil {
-		return nil, denial(r, "bizra refused this call: "+err.Error())
+	if err := p.describe(ctx, req, pending); err != nil {
+		return nil, denial(req, "bizra refused this call: "+err.Error())
 	}
 
-	d := p.Governor.Before(ctx, &c.Call)
+	d := p.Governor.Before(ctx, &pending.Call)
 	p.warn(d.Warning)
 	if d.Verdict == effect.Allow {
-		return c, nil
+		return pending, nil
 	}
 
 	p.mu.Lock()
-	delete(p.running, c.ID)
+	delete(p.running, pending.ID)
 	if t, ok := p.tools[name]; ok && d.Approval != "" { // the repeat must see whether the tool has changed since
 		p.tools[name] = tool{definition: t.definition}
 	}
 	p.mu.Unlock()
-	forms, can := r.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
-	if d.Approval == "" || asked || !can || has(forms, "url") && !has(forms, "form") {
-		return nil, denial(r, d.Reason)
-	}
 
-	reason, _, _ := strings.Cut(d.Reason, " Ask the user to run ")
-	return nil, encode(object{"id": r.id, "result": object{"resultType": "input_required", "inputRequests": object{question: object{
+	forms, can := req.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
+	onlyURLs := has(forms, "url") && !has(forms, "form")
+	if d.Approval == "" || asked || !can || onlyURLs {
+		return nil, denial(req, d.Reason)
+	}
+	return nil, approvalForm(req, d.Reason, d.Approval)
+}
+
+// approvalForm returns the answer that makes the client ask its user to approve a call.
+func approvalForm(r *request, reason, approval string) []byte {
+	reason, _, _ = strings.Cut(reason, " Ask the user to run ")
+	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, approval)
+	form := object{
 		"method": "elicitation/create",
 		"params": object{
-			"mode": "form", "requestedSchema": object{"type": "object", "properties": object{}},
-			"message": fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, d.Approval),
+			"mode":            "form",
+			"requestedSchema": object{"type": "object", "properties": object{}},
+			"message":         prompt,
 		},
-	}}}})
+	}
+	answer := object{"resultType": "input_required", "inputRequests": object{question: form}}
+	return encode(object{"id": r.id, "result": answer})
 }
 
 // denial returns a result that the model can read.
@@ -164,17 +175,18 @@ func denial(r *request, text string) []byte {
 
 // describe adds the id and the tool's definition to a new call. It returns an error if the server could read other
 // names than the guard.
-func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
+func (p *proxy) describe(ctx context.Context, r *request, pending *call) error {
 	name := r.params.At("name").String()
 	definition := p.definition(ctx, r, name)
 	if definition.Kind() != pci.NullKind {
 		readOnly := definition.At("annotations", "readOnlyHint")
-		c.Definition, c.Writes = fmt.Sprintf("%x", pci.DigestOf(definition)), readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
-		c.schema = definition.At("inputSchema")
+		pending.Definition = fmt.Sprintf("%x", pci.DigestOf(definition))
+		pending.Writes = readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
+		pending.schema = definition.At("inputSchema")
 	}
 
-	_, err := govern.ParseInput(c.Input.AppendCanonical(nil))
-	err = errors.Join(err, lookalike(names(c.Input), names(c.schema.At("properties"))...), r.ctx.Err())
+	_, err := govern.ParseInput(pending.Input.AppendCanonical(nil))
+	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), r.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -184,12 +196,12 @@ func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
 
 	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id
 	// serves one call at a time.
-	c.ID = r.params.At("_meta", "claudecode/toolUseId").String()
-	if c.ID == "" || p.running[c.ID] {
-		c.ID = rand.Text()
+	pending.ID = r.params.At("_meta", "claudecode/toolUseId").String()
+	if pending.ID == "" || p.running[pending.ID] {
+		pending.ID = rand.Text()
 	}
 
-	p.running[c.ID] = true
+	p.running[pending.ID] = true
 	return nil
 }
 
@@ -209,7 +221,11 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	for page := 0; page < listPagesMax && within.Err() == nil && time.Since(p.tools[name].listed) >= definitionTTL; page++ {
+	for range listPagesMax {
+		if within.Err() != nil || time.Since(p.tools[name].listed) < definitionTTL {
+			break
+		}
+
 		m, err := parse(encode(object{"id": "bizra-" + rand.Text(), "method": methodList, "params": params}))
 		if err != nil {
 			break
@@ -251,7 +267,8 @@ func (p *proxy) learn(page pci.Value, bytes int) {
 // park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
 // without a result.
 func (p *proxy) park(r *request, answer pci.Value) bool {
-	switch c, kind := r.call, answer.At("resultType").String(); {
+	c := r.call
+	switch kind := answer.At("resultType").String(); {
 	case kind == "input_required":
 		c.state = answer.At("requestState")
 	case kind == "task" && has(answer, "taskId"):
@@ -317,7 +334,8 @@ func (p *proxy) finish(c *call, failed bool, output pci.Value) {
 
 func (p *proxy) record(ctx context.Context) {
 	for r := range p.results {
-		if err := p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: r.output.AppendCanonical(nil), Warn: p.warn}); err != nil {
+		outcome := govern.Result{Failed: r.failed, Output: r.output.AppendCanonical(nil), Warn: p.warn}
+		if err := p.Governor.After(ctx, &r.call.Call, outcome); err != nil {
 			p.warn("could not record the result of " + r.call.Tool + ": " + govern.Explain(err))
 			continue
 		}

@@ -37,7 +37,10 @@ func Command(args []string, stderr io.Writer) Server {
 		}
 
 		signal := func(s syscall.Signal) error { return syscall.Kill(-leader.Process.Pid, s) }
-		defer func() { _, _ = signal(syscall.SIGKILL), leader.Wait() }()
+		defer func() {
+			_ = signal(syscall.SIGKILL)
+			_ = leader.Wait()
+		}()
 
 		out, serverOut, err := os.Pipe() // not StdoutPipe, which Wait closes before the last lines are read
 		if err != nil {
@@ -74,7 +77,10 @@ func Command(args []string, stderr io.Writer) Server {
 		})
 
 		err = server.Wait()
-		_, _ = signal(syscall.SIGTERM), out.SetReadDeadline(time.Now().Add(answerTimeout)) // other processes may hold the pipe, also outside the group
+
+		// Other processes may hold the pipe, also outside the group.
+		_ = signal(syscall.SIGTERM)
+		_ = out.SetReadDeadline(time.Now().Add(answerTimeout))
 		defer time.AfterFunc(exitTimeout, func() { _ = signal(syscall.SIGKILL) }).Stop()
 
 		reading.Wait()
@@ -107,7 +113,8 @@ func FoldersIn(args []string) (folders []string) {
 }
 
 var (
-	launcher  = regexp.MustCompile(`^-|=|://|^[A-Z_]+$|(^|/)(npx|bunx?|pnpm|dlx|node|deno|uvx?|pipx|python[0-9.]*|docker|podman|go|run|env)$`)
+	launcher = regexp.MustCompile(`^-|=|://|^[A-Z_]+$|` +
+		`(^|/)(npx|bunx?|pnpm|dlx|node|deno|uvx?|pipx|python[0-9.]*|docker|podman|go|run|env)$`)
 	notInName = regexp.MustCompile(`[^A-Za-z0-9-]+`)
 )
 

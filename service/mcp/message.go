@@ -31,7 +31,8 @@ const (
 	methodCall   = "tools/call"
 	methodList   = "tools/list"
 	methodCancel = "notifications/cancelled"
-	metaPrefix   = "io.modelcontextprotocol/" // of the members of _meta that replace initialize in the revision 2026-07-28
+	// metaPrefix begins the fields of _meta that replace initialize in the revision 2026-07-28.
+	metaPrefix = "io.modelcontextprotocol/"
 )
 
 var errTooLong = fmt.Errorf("a message has more than %d bytes", messageBytesMax)
@@ -59,6 +60,7 @@ func parse(line []byte) (*message, error) {
 	}
 
 	m := &message{line: line, all: all, id: all.At("id"), params: all.At("params"), method: all.At("method").String()}
+	arguments := m.params.At("arguments").Kind()
 	switch {
 	case all.Kind() == pci.ArrayKind:
 		return nil, errors.New("it is a batch: send each message by itself")
@@ -66,19 +68,21 @@ func parse(line []byte) (*message, error) {
 		return nil, errors.New("it is not JSON-RPC 2.0")
 	case bytes.ContainsRune(bytes.TrimSuffix(line, []byte("\r")), '\r'):
 		return nil, errors.New("it has a carriage return, at which some parsers begin a new message")
-	case has(all, "method") && (m.method == "" || has(all, "result") || has(all, "error")), has(all, "result") && has(all, "error"):
+	case has(all, "method") && (m.method == "" || has(all, "result") || has(all, "error")),
+		has(all, "result") && has(all, "error"):
 		return nil, errors.New("it must have one of method, result and error")
 	case m.id.Kind() != pci.NullKind && keyOf(m.id) == "":
 		return nil, errors.New("its id must be a string or a whole number up to 2^53")
 	case m.method == methodCall && (keyOf(m.id) == "" || m.params.At("name").String() == ""):
 		return nil, errors.New("a tools/call needs an id and the name of a tool")
-	case m.params.At("arguments").Kind() != pci.ObjectKind && m.params.At("arguments").Kind() != pci.NullKind && m.method == methodCall:
+	case m.method == methodCall && arguments != pci.ObjectKind && arguments != pci.NullKind:
 		return nil, errors.New("the arguments must be an object")
 	case m.method == methodCall:
 		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
 	}
 
-	return m, errors.Join(err, lookalike([]string{m.method}, methodCall), lookalike(names(all), "jsonrpc", "id", "method", "params", "result", "error"))
+	return m, errors.Join(err, lookalike([]string{m.method}, methodCall), lookalike(names(all), "jsonrpc", "id",
+		"method", "params", "result", "error"))
 }
 
 // lookalike returns an error if a name is not a known one, but a lenient parser could take it for one or for another of
@@ -87,7 +91,8 @@ func lookalike(given []string, known ...string) error {
 	exact := map[string]bool{}
 	seen := map[string]string{}
 	for _, name := range known {
-		exact[name], seen[fold(name)] = true, name
+		exact[name] = true
+		seen[fold(name)] = name
 	}
 
 	for _, name := range given {
@@ -104,7 +109,9 @@ func lookalike(given []string, known ...string) error {
 // byte.
 func fold(name string) string {
 	name, _, _ = strings.Cut(name, "\x00")
-	return strings.ReplaceAll(strings.ReplaceAll(strings.ToLower(strings.ToUpper(strings.TrimSpace(name))), "_", ""), "-", "")
+	name = strings.ToLower(strings.ToUpper(strings.TrimSpace(name)))
+	name = strings.ReplaceAll(name, "_", "")
+	return strings.ReplaceAll(name, "-", "")
 }
 
 // keyOf returns a text that is equal for ids that a peer may confuse, such as 1 and "1". It returns "" if there is no

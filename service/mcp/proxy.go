@@ -115,13 +115,15 @@ func Run(outer context.Context, opts Options) error {
 		}
 	})
 
-	stop(opts.Server(ctx, func() (m *message) {
-		m = <-prox.toServer
+	next := func() *message {
+		m := <-prox.toServer
 		if m != nil {
 			prox.unreadBytes.Add(-int64(len(m.line)))
 		}
 		return m
-	}, prox.fromServer))
+	}
+	serverErr := opts.Server(ctx, next, prox.fromServer)
+	stop(serverErr)
 
 	relays.Wait()
 	close(prox.results)

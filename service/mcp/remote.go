@@ -45,10 +45,13 @@ type remote struct {
 // environment.
 func Remote(address string, headers []string) (Server, error) {
 	u, err := url.Parse(address)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	if err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http") {
 		return nil, errors.New("the URL must begin with https:// or http:// and a host")
 	}
-	if local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback(); u.Scheme == "http" && !local && (len(headers) > 0 || u.User != nil) {
+
+	local := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+	hasToken := len(headers) > 0 || u.User != nil
+	if u.Scheme == "http" && !local && hasToken {
 		return nil, errors.New("http:// would show the token to the network: use https://")
 	}
 
@@ -78,16 +81,20 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 	var posts, streams sync.WaitGroup
 	var negotiated string
 	for m := next(); m != nil; m = next() {
-		switch negotiated = m.negotiated; {
+		negotiated = m.negotiated
+		switch {
 		case m.ctx != nil:
 			posts.Go(func() { s.request(m) }) //nolint:contextcheck // the request has its own
-		case m.method == methodCancel && negotiated == "": // since 2026-07-28, the end of the request's stream is the cancellation
+		case m.method == methodCancel && negotiated == "":
+			// Since 2026-07-28, the end of the request's stream is the cancellation.
 		default:
 			within, cancel := context.WithTimeout(ctx, notifyTimeout)
-			_, _ = s.exchange(within, http.MethodPost, m, "") // nobody waits for an answer; the next request reports a fault
+			// Nobody waits for an answer. The next request reports a fault.
+			_, _ = s.exchange(within, http.MethodPost, m, "")
 			cancel()
 			if m.method == "notifications/initialized" && s.listens.CompareAndSwap(false, true) {
-				streams.Go(func() { _ = s.follow(ctx, &message{negotiated: m.negotiated}, "") }) // a server need not offer this stream
+				// A server need not offer this stream.
+				streams.Go(func() { _ = s.follow(ctx, &message{negotiated: m.negotiated}, "") })
 			}
 		}
 	}
@@ -98,7 +105,8 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 	if s.session.Load() != nil {
 		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitTimeout)
 		defer cancel()
-		_, _ = s.exchange(within, http.MethodDelete, &message{negotiated: negotiated}, "") // otherwise the session expires
+		// If this fails, the session expires.
+		_, _ = s.exchange(within, http.MethodDelete, &message{negotiated: negotiated}, "")
 	}
 
 	return nil
@@ -111,7 +119,8 @@ func (s *remote) request(m *message) {
 		err = s.follow(m.ctx, m, last)
 	}
 	if m.ctx.Err() == nil {
-		s.receive(failure(m.id, codeInternal, "bizra mcp: "+cmp.Or(err, errors.New("the server sent no answer")).Error()))
+		err = cmp.Or(err, errors.New("the server sent no answer"))
+		s.receive(failure(m.id, codeInternal, "bizra mcp: "+err.Error()))
 	}
 }
 
@@ -120,17 +129,20 @@ func (s *remote) follow(ctx context.Context, m *message, last string) error {
 	for {
 		next, err := s.exchange(ctx, http.MethodGet, m, last)
 		last = cmp.Or(next, last)
-		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) || !pause(ctx, reconnectAfter) {
+		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
+			return err
+		}
+		if !pause(ctx, reconnectAfter) {
 			return err
 		}
 	}
 }
 
 // exchange makes one HTTP request and receives the messages of its response. It returns the id of the last event.
-func (s *remote) exchange(ctx context.Context, method string, m *message, after string) (last string, err error) {
+func (s *remote) exchange(ctx context.Context, method string, msg *message, after string) (last string, err error) {
 	var body []byte
 	if method == http.MethodPost {
-		body = m.line
+		body = msg.line
 	}
 
 	req, err := http.NewRequestWithContext(ctx, method, s.url, bytes.NewReader(body))
@@ -138,22 +150,25 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 		return "", err
 	}
 
-	req.Header = s.headers(m, after)
+	req.Header = s.headers(msg, after)
 	res, err := s.client.Do(req)
 	if err != nil {
-		return "", fmt.Errorf("reach %s: %w", req.URL.Host, errors.Unwrap(err)) // without the URL, which may have a token
+		// Unwrapping removes the URL, which may have a token.
+		return "", fmt.Errorf("reach %s: %w", req.URL.Host, errors.Unwrap(err))
 	}
 	defer res.Body.Close()
 
-	if id := res.Header.Get("Mcp-Session-Id"); id != "" && m.method == "initialize" {
+	if id := res.Header.Get("Mcp-Session-Id"); id != "" && msg.method == "initialize" {
 		s.session.Store(id)
 	}
 
 	switch code := res.StatusCode; {
 	case code == http.StatusUnauthorized || code == http.StatusForbidden:
-		return "", fmt.Errorf("%s answers %d: pass a valid token with --header 'Authorization: Bearer ${TOKEN}'. bizra cannot log in with OAuth", req.URL.Host, code)
+		return "", fmt.Errorf("%s answers %d: pass a valid token with --header 'Authorization: Bearer ${TOKEN}'. "+
+			"bizra cannot log in with OAuth", req.URL.Host, code)
 	case code/100 == 3:
-		return "", fmt.Errorf("%s redirects to %.200q, and bizra follows no redirect: if you trust that address, pass it with --url", req.URL.Host, res.Header.Get("Location"))
+		return "", fmt.Errorf("%s redirects to %.200q, and bizra follows no redirect: "+
+			"if you trust that address, pass it with --url", req.URL.Host, res.Header.Get("Location"))
 	case code == http.StatusNotFound && req.Header.Get("Mcp-Session-Id") != "":
 		return "", fmt.Errorf("%s has ended the session: restart this server in the client", req.URL.Host)
 	case code/100 == 2 && strings.HasPrefix(res.Header.Get("Content-Type"), "text/event-stream"):
@@ -168,8 +183,9 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 		s.receive(oneLine(body))
 		return "", nil
 	}
-	if answer, err := parse(oneLine(body)); err == nil && has(answer.all, "error") && m.ctx != nil { // its id may be null
-		s.receive(encode(object{"id": m.id, "error": answer.all.At("error")}))
+	// The id of the server's error may be null, so it gets that of the request.
+	if answer, err := parse(oneLine(body)); err == nil && has(answer.all, "error") && msg.ctx != nil {
+		s.receive(encode(object{"id": msg.id, "error": answer.all.At("error")}))
 	}
 
 	return "", fmt.Errorf("%s answers %d: check that the URL is that of an MCP server with Streamable HTTP",
@@ -203,17 +219,18 @@ func (s *remote) events(stream io.Reader) (last string, err error) {
 
 // oneLine replaces the line breaks that HTTP allows in a message.
 func oneLine(text []byte) []byte {
-	return bytes.ReplaceAll(bytes.ReplaceAll(bytes.TrimSpace(text), []byte("\r"), []byte(" ")), []byte("\n"), []byte(" "))
+	text = bytes.ReplaceAll(bytes.TrimSpace(text), []byte("\r"), []byte(" "))
+	return bytes.ReplaceAll(text, []byte("\n"), []byte(" "))
 }
 
 // headers derives the headers from the message, so they cannot disagree with what was judged.
 func (s *remote) headers(m *message, after string) http.Header {
-	h := s.header.Clone()
+	header := s.header.Clone()
 	set := func(name, value string) {
 		if !plainHeader.MatchString(value) || strings.HasPrefix(value, "=?base64?") {
 			value = "=?base64?" + base64.StdEncoding.EncodeToString([]byte(value)) + "?="
 		}
-		h.Set(name, value)
+		header.Set(name, value)
 	}
 
 	session, _ := s.session.Load().(string)
@@ -227,7 +244,9 @@ func (s *remote) headers(m *message, after string) http.Header {
 		"Mcp-Session-Id": session, "Mcp-Protocol-Version": cmp.Or(revision, m.negotiated),
 	}
 	if revision != "" {
-		all["Mcp-Method"], all["Mcp-Name"] = m.method, cmp.Or(m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
+		all["Mcp-Method"] = m.method
+		all["Mcp-Name"] = cmp.Or(
+			m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
 		mirror(m.schema, m.params.At("arguments"), set)
 	}
 
@@ -237,7 +256,7 @@ func (s *remote) headers(m *message, after string) http.Header {
 		}
 	}
 
-	return h
+	return header
 }
 
 // mirror sets a header for each argument that its schema marks with x-mcp-header.

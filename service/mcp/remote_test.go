@@ -144,7 +144,7 @@ func TestRemoteRefusesUnsafeOptions(t *testing.T) {
 		{"https://shop.example", "X-Key: ${MCP_TEST_UNSET}", "MCP_TEST_UNSET"},
 	} {
 		if _, err := Remote(c[0], []string{c[1]}); err == nil || !strings.Contains(err.Error(), c[2]) || strings.Contains(err.Error(), "s3cret") {
-			t.Errorf("%q: %v", c, err)
+			t.Errorf("Remote(%q, %q) = %v, want an error with %q and without the secret", c[0], c[1], err, c[2])
 		}
 	}
 }

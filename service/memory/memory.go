@@ -93,8 +93,8 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 
 // store sends no text that waits for a person, so that it stays on this machine if they refuse.
 func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, note client.Note) (*Stored, error) {
-	g := s.governor
-	w, waits, err := g.MemoryRequest(s.agent, s.folder, &note)
+	governor := s.governor
+	request, waits, err := governor.MemoryRequest(s.agent, s.folder, &note)
 	if err != nil {
 		return nil, err
 	}
@@ -106,57 +106,60 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 		if at := slices.IndexFunc(found, func(m wire.Memory) bool {
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
-			return &Stored{Remembered: client.Remembered{ID: found[at].ID, Known: true}}, g.Approvals().DropRequest(w)
+			known := client.Remembered{ID: found[at].ID, Known: true}
+			return &Stored{Remembered: known}, governor.Approvals().DropRequest(request)
 		}
-		return &Stored{Waiting: w.ID}, g.Approvals().HoldRequest(w)
+		return &Stored{Waiting: request.ID}, governor.Approvals().HoldRequest(request)
 	}
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{Remembered: *r}, g.Approvals().DropRequest(w)
+		return &Stored{Remembered: *r}, governor.Approvals().DropRequest(request)
 	}
 
 	_, asks := errors.AsType[*client.ApprovalError](err)
-	if asks && !w.Approved() { // the rules have just changed
-		return &Stored{Waiting: w.ID}, g.Approvals().HoldRequest(w)
+	if asks && !request.Approved() { // the rules have just changed
+		return &Stored{Waiting: request.ID}, governor.Approvals().HoldRequest(request)
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused || asks {
-		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), g.Approvals().DropRequest(w))
+		err = fmt.Errorf("the region denied the memory: %w", err)
+		err = errors.Join(err, governor.Approvals().DropRequest(request))
 	}
 	return nil, err
 }
 
 // complete returns a note with its scope and its ids as the region needs them.
 func (s *Store) complete(
-	ctx context.Context, c *client.Client, me client.Sender, n Note,
+	ctx context.Context, region *client.Client, me client.Sender, given Note,
 ) (note client.Note, err error) {
-	note = client.Note{Text: secret.Mask(strings.TrimSpace(n.Text)), Until: n.Until, Sources: slices.Clone(n.Sources)}
+	text := secret.Mask(strings.TrimSpace(given.Text))
+	note = client.Note{Text: text, Until: given.Until, Sources: slices.Clone(given.Sources)}
 	if note.Text == "" || len(note.Text) > wire.MemoryBytesMax {
 		return note, fmt.Errorf("a memory has 1 to %d bytes, not %d: store one short fact in each",
 			wire.MemoryBytesMax, len(note.Text))
 	}
-	if len(n.Sources) > form.SourcesMax {
+	if len(given.Sources) > form.SourcesMax {
 		return note, fmt.Errorf("a memory has at most %d sources, not %d: name only the most important ones",
-			form.SourcesMax, len(n.Sources))
+			form.SourcesMax, len(given.Sources))
 	}
-	if !n.Until.IsZero() && n.Until.Before(time.Now()) {
+	if !given.Until.IsZero() && given.Until.Before(time.Now()) {
 		return note, fmt.Errorf("the memory would have expired on %s: name a later day, or none",
-			n.Until.Format(time.DateOnly))
+			given.Until.Format(time.DateOnly))
 	}
-	if note.Scope, err = s.scope(n.Scope); err != nil {
+	if note.Scope, err = s.scope(given.Scope); err != nil {
 		return note, err
 	}
-	if n.Replaces != "" {
-		old, err := s.readHere(ctx, c, me, n.Replaces)
+	if given.Replaces != "" {
+		old, err := s.readHere(ctx, region, me, given.Replaces)
 		if err != nil {
 			return note, err
 		}
 		note.Replaces = old.ID
 	}
 
-	for i, id := range n.Sources {
+	for i, id := range given.Sources {
 		if len(id) != 2*sha256.Size || !isHex(id) {
-			source, err := s.readHere(ctx, c, me, id)
+			source, err := s.readHere(ctx, region, me, id)
 			if err != nil {
 				return note, err
 			}
@@ -174,7 +177,7 @@ func (s *Store) scope(name string) (string, error) {
 		return "", errors.New("the folder of the project is not known: change to one that exists")
 	case name == "" || name == ScopeProject:
 		return ProjectScope(s.governor, s.folder), nil
-	case name == ScopePerson || form.IsTeam(name) && !secret.In(name):
+	case name == ScopePerson, form.IsTeam(name) && !secret.In(name):
 		return name, form.CheckScope(name)
 	}
 	return "", fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME",
@@ -227,14 +230,15 @@ func (s *Store) showFolder(m *wire.Memory) {
 
 // History returns a memory of any of the person's projects, with its versions. id may be a unique prefix.
 func (s *Store) History(ctx context.Context, id string) (*client.MemoryHistory, error) {
-	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*client.MemoryHistory, error) {
+	read := func(ctx context.Context, c *client.Client, me client.Sender) (*client.MemoryHistory, error) {
 		h, err := c.Memory(ctx, id, me.Key)
 		if err == nil {
 			s.showFolder(&h.Memory)
 			s.showFolders(h.History)
 		}
 		return h, err
-	})
+	}
+	return inRegion(ctx, s, read)
 }
 
 // Forget erases a memory that [Store.Recall] could find, or an earlier version of one. id may be a unique prefix.
@@ -255,12 +259,16 @@ func (s *Store) Forget(ctx context.Context, id string) error {
 // readHere returns a memory, unless it belongs to another project.
 func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender, id string) (*wire.Memory, error) {
 	if !isHex(id) { // it is neither masked nor erasable, so it must not reach the region
-		return nil, errors.New("an id has only the digits 0 to 9 and a to f: search for the id first, and put other words into the text")
+		return nil, errors.New("an id has only the digits 0 to 9 and a to f: " +
+			"search for the id first, and put other words into the text")
 	}
 
 	h, err := c.Memory(ctx, id, me.Key)
-	if errors.Is(err, client.ErrNotFound) || err == nil && !s.person && strings.HasPrefix(h.Scope, ScopeProject) && h.Scope != ProjectScope(s.governor, s.folder) {
-		return nil, fmt.Errorf("no memory of this project, this person or a team has the id %.70q: search for the id first", id)
+	restricted := err == nil && !s.person && strings.HasPrefix(h.Scope, ScopeProject)
+	ofOtherProject := restricted && h.Scope != ProjectScope(s.governor, s.folder)
+	if errors.Is(err, client.ErrNotFound) || ofOtherProject {
+		return nil, fmt.Errorf("no memory of this project, this person or a team has the id %.70q: "+
+			"search for the id first", id)
 	}
 	if err != nil {
 		return nil, err
@@ -298,7 +306,9 @@ func inRegion[T any](
 		result, err = do(ctx, c, me)
 	}
 
-	if _, down := errors.AsType[*net.OpError](err); down || ctx.Err() != nil && err != nil {
+	_, down := errors.AsType[*net.OpError](err)
+	gaveUp := ctx.Err() != nil && err != nil
+	if down || gaveUp {
 		err = fmt.Errorf("the region does not answer: see `bizra status`, then try again (%w)", err)
 	}
 	return result, err

@@ -113,7 +113,10 @@ func (c *cache) hash(ctx context.Context, file string) {
 	if _, ok := c.get(before); ok || before == "" {
 		return
 	}
-	if start, _ := readStart(file, 4); string(start) != "GGUF" || strings.Contains(file, "-00001-of-") { // one part is not the model
+
+	start, _ := readStart(file, 4)
+	isOnePart := strings.Contains(file, "-00001-of-") // one part is not the model
+	if string(start) != "GGUF" || isOnePart {
 		c.put(before, "")
 		return
 	}

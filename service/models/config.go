@@ -66,14 +66,17 @@ func (c *Config) Address() string {
 
 // Backend is a server of models.
 type Backend struct {
-	Name      string           `json:"-" yaml:"-"`
-	Tier      string           `json:"tier" yaml:"tier"`
-	URL       string           `json:"url,omitempty" yaml:"url"`
-	Peer      string           `json:"peer,omitempty" yaml:"peer"`             // multiaddr of a node that shares a model
-	APIs      []string         `json:"apis,omitempty" yaml:"apis"`             // none means all
-	Key       string           `json:"key,omitempty" yaml:"key"`               // file:PATH, env:NAME or [Passthrough]; never the key itself
-	PlainHTTP bool             `json:"plain_http,omitempty" yaml:"plain_http"` // a key may go to another host without TLS
-	Models    map[string]Model `json:"models,omitempty" yaml:"models"`         // a name may end with *
+	Name string `json:"-" yaml:"-"`
+	Tier string `json:"tier" yaml:"tier"`
+	URL  string `json:"url,omitempty" yaml:"url"`
+	// Peer is the multiaddr of a node that shares a model.
+	Peer string   `json:"peer,omitempty" yaml:"peer"`
+	APIs []string `json:"apis,omitempty" yaml:"apis"` // none means all
+	// Key is file:PATH, env:NAME or [Passthrough], and never the key itself.
+	Key string `json:"key,omitempty" yaml:"key"`
+	// PlainHTTP lets a key go to another host without TLS.
+	PlainHTTP bool             `json:"plain_http,omitempty" yaml:"plain_http"`
+	Models    map[string]Model `json:"models,omitempty" yaml:"models"` // a name may end with *
 }
 
 // Model is what the file says about a model. Prices are in US dollars for a million tokens.
@@ -93,79 +96,106 @@ func Parse(text []byte) (*Config, error) {
 			fileBytesMax)
 	}
 
-	c := &Config{}
-	if err := strictyaml.Decode(text, c, "docs/guides/models.md"); err != nil {
+	cfg := &Config{}
+	if err := strictyaml.Decode(text, cfg, "docs/guides/models.md"); err != nil {
 		return nil, err
 	}
 
 	at := func(fault string, path ...string) error {
 		return fmt.Errorf("line %d: %s", strictyaml.Line(text, path...), fault)
 	}
-	if c.Port < 0 || c.Port > 65535 {
+	if cfg.Port < 0 || cfg.Port > 65535 {
 		return nil, at("the port must be from 1 to 65535", "port")
 	}
+	if err := cfg.checkBackends(at); err != nil {
+		return nil, err
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(cfg.Aliases)) {
+		if !validName(name) || !cfg.validChoices(cfg.Aliases[name]) {
+			fault := fmt.Sprintf("alias %.80q must list 1 to %d backends of this file, "+
+				"each as BACKEND or BACKEND/MODEL", name, backendsMax)
+			return nil, at(fault, "aliases", name)
+		}
+	}
+
+	if cfg.Embeddings != "" && !cfg.validEmbeddings() {
+		return nil, at("embeddings must be BACKEND/MODEL, "+
+			"with a backend of this file that has a url and no passthrough", "embeddings")
+	}
+	return cfg, nil
+}
+
+// checkBackends returns the first fault of a backend or its models. at adds the line of a path in the file.
+func (c *Config) checkBackends(at func(fault string, path ...string) error) error {
 	if len(c.Backends) > backendsMax {
-		return nil, at(fmt.Sprintf("at most %d backends are allowed", backendsMax), "backends")
+		return at(fmt.Sprintf("at most %d backends are allowed", backendsMax), "backends")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Backends)) {
 		b := c.Backends[name]
 		if !validName(name) || strings.ContainsAny(name, "/*") {
-			return nil, at("a backend's name must be one short word without / or *", "backends", name)
+			return at("a backend's name must be one short word without / or *", "backends", name)
 		}
 		if field, fault := b.check(); fault != "" {
-			return nil, at("backend "+name+": "+fault, "backends", name, field)
+			return at("backend "+name+": "+fault, "backends", name, field)
 		}
 
 		for _, model := range slices.Sorted(maps.Keys(b.Models)) {
 			if fault := b.Models[model].check(model); fault != "" {
-				return nil, at(fmt.Sprintf("model %.80q: %s", model, fault), "backends", name, "models", model)
+				return at(fmt.Sprintf("model %.80q: %s", model, fault), "backends", name, "models", model)
 			}
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(c.Aliases)) {
-		entries := c.Aliases[name]
-		unknown := slices.ContainsFunc(entries, func(entry string) bool {
-			backend, _, _ := strings.Cut(entry, "/")
-			return c.Backends[backend].Tier == "" || !validName(entry)
-		})
-		if !validName(name) || unknown || len(entries) == 0 || len(entries) > backendsMax {
-			return nil, at(fmt.Sprintf("alias %.80q must list 1 to %d backends of this file, each as BACKEND or BACKEND/MODEL", name, backendsMax), "aliases", name)
-		}
-	}
+	return nil
+}
 
+// validChoices reports whether an alias may list these entries.
+func (c *Config) validChoices(entries []string) bool {
+	unknown := slices.ContainsFunc(entries, func(entry string) bool {
+		backend, _, _ := strings.Cut(entry, "/")
+		return c.Backends[backend].Tier == "" || !validName(entry)
+	})
+	return !unknown && len(entries) > 0 && len(entries) <= backendsMax
+}
+
+func (c *Config) validEmbeddings() bool {
 	backend, model, _ := strings.Cut(c.Embeddings, "/")
-	if b := c.Backends[backend]; c.Embeddings != "" && (b.URL == "" || b.Key == Passthrough || !validName(model)) {
-		return nil, at("embeddings must be BACKEND/MODEL, with a backend of this file that has a url and no passthrough", "embeddings")
-	}
-	return c, nil
+	b := c.Backends[backend]
+	return b.URL != "" && b.Key != Passthrough && validName(model)
 }
 
 // validName reports whether a name is fit for a proof, a header and a terminal.
 func validName(name string) bool {
-	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' })
+	unfit := func(r rune) bool { return r <= ' ' || r > '~' }
+	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, unfit)
 }
 
 // check returns the first fault of a backend, and the name of the faulty field.
 func (b *Backend) check() (field, fault string) {
 	u, err := url.Parse(b.URL)
+	isWebURL := err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != ""
 	source, where, _ := strings.Cut(b.Key, ":")
+	keyInEnv := source == "env" && where != ""
+	keyInFile := source == "file" && rooted(where)
 	switch {
 	case !slices.Contains(Tiers(), b.Tier):
 		return "tier", "the tier must be edge (this machine), local (your team's server) or pool (anybody else)"
 	case (b.URL == "") == (b.Peer == ""):
 		return "", "it needs either a url or a peer"
-	case err != nil || b.URL != "" && (u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == ""):
+	case err != nil, b.URL != "" && !isWebURL:
 		return "url", "the url must be like https://api.example.com/v1"
 	case u.User != nil || strings.ContainsAny(b.URL, "?#"):
 		return "url", "the url must have no password and no query, because those would be logged: use `key`"
 	case b.Peer != "" && (b.Tier != Pool || b.Key != "" || !strings.Contains(b.Peer, "/p2p/")):
 		return "peer", "a peer has the tier pool, no key, and the address that `bizra models share` prints"
 	case b.Tier == Edge && !loopback(u.Hostname()):
-		return "url", "edge is this machine, so the url must name 127.0.0.1, [::1] or localhost: use the tier local or pool"
-	case b.Key != "" && b.Key != Passthrough && (source != "env" || where == "") && (source != "file" || !rooted(where)):
-		return "key", "the key must be file:~/PATH, file:/PATH, env:NAME or passthrough: do not write the key itself here"
+		return "url", "edge is this machine, so the url must name 127.0.0.1, [::1] or localhost: " +
+			"use the tier local or pool"
+	case b.Key != "" && b.Key != Passthrough && !keyInEnv && !keyInFile:
+		return "key", "the key must be file:~/PATH, file:/PATH, env:NAME or passthrough: " +
+			"do not write the key itself here"
 	case b.Key != "" && u.Scheme == "http" && !loopback(u.Hostname()) && !b.PlainHTTP:
 		return "url", "the key would cross the network unencrypted: use https, or add `plain_http: true`"
 	case slices.ContainsFunc(b.APIs, func(api string) bool { return !slices.Contains(APIs(), api) }):
@@ -178,17 +208,19 @@ func (b *Backend) check() (field, fault string) {
 }
 
 func (m Model) check(name string) (fault string) {
-	digest, isDigest := strings.CutPrefix(m.Weights, "sha256:")
+	digest, hasPrefix := strings.CutPrefix(m.Weights, "sha256:")
+	isDigest := hasPrefix && len(digest) == 64 && strings.Trim(digest, "0123456789abcdef") == ""
+	invalidPrice := func(p *float64) bool { return p != nil && !(*p >= 0 && *p <= dollarsMax) }
 	switch {
 	case !validName(name) || strings.Contains(strings.TrimSuffix(name, "*"), "*"):
 		return fmt.Sprintf("the name must be one word of at most %d bytes, with * only at its end", nameBytesMax)
-	case (m.Input == nil) != (m.Output == nil) || m.Input == nil && m.Cached != nil:
+	case (m.Input == nil) != (m.Output == nil), m.Input == nil && m.Cached != nil:
 		return "a price needs both input and output"
-	case slices.ContainsFunc([]*float64{m.Input, m.Cached, m.Output}, func(p *float64) bool { return p != nil && !(*p >= 0 && *p <= dollarsMax) }):
+	case slices.ContainsFunc([]*float64{m.Input, m.Cached, m.Output}, invalidPrice):
 		return fmt.Sprintf("a price is from 0 to %d US dollars for a million tokens", dollarsMax)
 	case min(m.Context, m.MaxOutput) < 0 || max(m.Context, m.MaxOutput) > tokensMax:
 		return fmt.Sprintf("context and max_output are from 1 to %d tokens", tokensMax)
-	case m.Weights != "" && !rooted(m.Weights) && (!isDigest || len(digest) != 64 || strings.Trim(digest, "0123456789abcdef") != ""):
+	case m.Weights != "" && !rooted(m.Weights) && !isDigest:
 		return "the weights are a GGUF file as /PATH or ~/PATH, or sha256: and 64 hex digits"
 	}
 

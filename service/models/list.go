@@ -28,7 +28,8 @@ type Listing struct {
 	Backends []Status            `json:"backends"` // the nearest first
 	Aliases  map[string][]string `json:"aliases,omitempty"`
 	Faults   map[string][]string `json:"faults,omitempty"` // by alias, the choices whose backend lacks the model
-	Found    []Status            `json:"found,omitempty"`  // servers on this machine that the person has not confirmed; they get no requests
+	// Found lists the servers on this machine that the person has not confirmed. They get no requests.
+	Found []Status `json:"found,omitempty"`
 }
 
 // Status describes a backend.
@@ -55,14 +56,14 @@ func (t *Target) Listed() Listed { return Listed{*t, t.Backend.Name, t.Backend.T
 // List asks all backends whether they are up, and looks for llama.cpp and Ollama on their usual ports. It takes at most
 // some seconds.
 func (r *Registry) List(ctx context.Context) (*Listing, error) {
-	c, err := r.opts.Config()
+	cfg, err := r.opts.Config()
 	if err != nil {
 		return nil, err
 	}
 
-	backends := c.sorted()
+	backends := cfg.sorted()
 	for _, address := range []string{"http://127.0.0.1:8080", "http://127.0.0.1:11434"} {
-		if c.At(address) == "" {
+		if cfg.At(address) == "" {
 			backends = append(backends, Backend{Tier: Edge, URL: address})
 		}
 	}
@@ -73,25 +74,25 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 		asking.Go(func() { all[i] = r.Check(ctx, b) })
 	}
 
-	for _, b := range c.sorted() { // so that the aliases need not wait for one backend after another
+	for _, b := range cfg.sorted() { // so that the aliases need not wait for one backend after another
 		asking.Go(func() { r.served(ctx, b, false) })
 	}
 
 	asking.Wait()
 	faults := map[string][]string{}
-	for name := range c.Aliases {
-		_, skipped := r.alias(ctx, c, name, false)
+	for name := range cfg.Aliases {
+		_, skipped := r.alias(ctx, cfg, name, false)
 		if reasons, _ := Reasons(slices.DeleteFunc(skipped, func(s Skipped) bool { return s.Down })); len(reasons) > 0 {
 			faults[name] = reasons
 		}
 	}
 
-	n := len(c.Backends)
+	n := len(cfg.Backends)
 	found := slices.DeleteFunc(all[n:], func(s Status) bool { return s.Kind == "" })
 	return &Listing{
-		Gateway:  "http://" + c.Address(),
+		Gateway:  "http://" + cfg.Address(),
 		Backends: all[:n:n],
-		Aliases:  c.Aliases,
+		Aliases:  cfg.Aliases,
 		Faults:   faults,
 		Found:    found,
 	}, nil
@@ -138,11 +139,13 @@ func (r *Registry) Check(ctx context.Context, b Backend) Status {
 		s = r.ask(ctx, b)
 		status.Health = Up
 		if s.err != nil {
-			status.Health, status.Problem = Down, s.err.Error()
+			status.Health = Down
+			status.Problem = s.err.Error()
 		}
 	}
 
-	status.Kind, status.Name = s.kind, cmp.Or(b.Name, strings.ToLower(strings.TrimSuffix(s.kind, ".cpp")), b.Tier)
+	status.Kind = s.kind
+	status.Name = cmp.Or(b.Name, strings.ToLower(strings.TrimSuffix(s.kind, ".cpp")), b.Tier)
 	if b.Tier == Pool {
 		s = &survey{}
 	}
@@ -174,7 +177,10 @@ func Add(text []byte, name, tier, address string) ([]byte, error) {
 	}
 
 	var file, entry yaml.Node
-	if err := cmp.Or(yaml.Unmarshal(text, &file), entry.Encode(map[string]map[string]string{name: {"tier": tier, "url": address}})); err != nil {
+	if err := yaml.Unmarshal(text, &file); err != nil {
+		return nil, fmt.Errorf("add a backend: %w", err)
+	}
+	if err := entry.Encode(map[string]map[string]string{name: {"tier": tier, "url": address}}); err != nil {
 		return nil, fmt.Errorf("add a backend: %w", err)
 	}
 

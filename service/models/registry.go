@@ -39,17 +39,22 @@ func (p *Price) Cost(input, cached, output int64) int64 {
 
 // Target is a model on a backend.
 type Target struct {
-	Backend   Backend           `json:"-"`                    // its tier is pool for a model that Ollama runs in its cloud
-	Model     string            `json:"model"`                // the name that the backend knows
-	Price     *Price            `json:"price,omitempty"`      // nil if it is unknown; edge and local are free by default
-	Weights   string            `json:"weights,omitempty"`    // sha256:HEX of the GGUF file, or ollama:HEX of Ollama's manifest; "" if unknown
-	Context   int64             `json:"context,omitempty"`    // in tokens; 0 if unknown
-	Cuts      bool              `json:"cuts,omitempty"`       // the backend silently cuts a prompt that exceeds Context
-	Closes    bool              `json:"-"`                    // the backend closes a connection after a stream without notice, so the next request on it would fail
-	MaxOutput int64             `json:"max_output,omitempty"` // tokens to assume for an answer if the request sets no limit
-	Why       string            `json:"why,omitempty"`        // why the name leads here
-	Skipped   []Skipped         `json:"-"`                    // the choices of its alias that lead to no model
-	Transport http.RoundTripper `json:"-"`                    // it follows no redirect and decompresses nothing
+	// Backend has the tier pool for a model that Ollama runs in its cloud.
+	Backend Backend `json:"-"`
+	Model   string  `json:"model"` // the name that the backend knows
+	// Price is nil if it is unknown. Edge and local are free by default.
+	Price *Price `json:"price,omitempty"`
+	// Weights is sha256:HEX of the GGUF file, ollama:HEX of Ollama's manifest, or "" if unknown.
+	Weights string `json:"weights,omitempty"`
+	Context int64  `json:"context,omitempty"` // in tokens; 0 if unknown
+	Cuts    bool   `json:"cuts,omitempty"`    // the backend silently cuts a prompt that exceeds Context
+	// Closes says that the backend silently closes a connection after a stream, so the next request on it would fail.
+	Closes bool `json:"-"`
+	// MaxOutput is the number of tokens to assume for an answer if the request sets no limit.
+	MaxOutput int64             `json:"max_output,omitempty"`
+	Why       string            `json:"why,omitempty"` // why the name leads here
+	Skipped   []Skipped         `json:"-"`             // the choices of its alias that lead to no model
+	Transport http.RoundTripper `json:"-"`             // it follows no redirect and decompresses nothing
 }
 
 // Skipped is a choice of an alias that leads to no model, so that no request is tried there.
@@ -91,7 +96,8 @@ func New(opts Options) *Registry {
 		Proxy:       proxyForTLS,
 		DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second,
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: 64,
-		IdleConnTimeout: 4 * time.Second, // llama.cpp closes a connection after 5 s, and a request sent at that moment would fail
+		// llama.cpp closes a connection after 5 s, and a request sent at that moment would fail.
+		IdleConnTimeout: 4 * time.Second,
 	}}
 }
 
@@ -136,7 +142,8 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 		return api != "" && len(t.Backend.APIs) > 0 && !slices.Contains(t.Backend.APIs, api)
 	})
 	if len(targets) == 0 {
-		return nil, fmt.Errorf("%w for the API %s: %q is on backend %s, which speaks only %s, and the gateway does not translate",
+		return nil, fmt.Errorf("%w for the API %s: %q is on backend %s, which speaks only %s, "+
+			"and the gateway does not translate",
 			ErrUnknownModel, api, model, first.Name, strings.Join(first.APIs, ", "))
 	}
 	return targets, nil
@@ -158,7 +165,8 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 
 	farthest := Backend{Tier: Pool}
 	if backend, model, _ := strings.Cut(name, "/"); c.Backends[backend].Tier != "" {
-		farthest = c.backend(backend) // if it lacks the model or is down, a pattern of a farther tier must not get its prompts
+		// If the backend lacks the model or is down, a pattern of a farther tier must not get its prompts.
+		farthest = c.backend(backend)
 		add(farthest, model, "the request names the backend")
 		if len(targets) > 0 {
 			return targets, nil
@@ -174,7 +182,8 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 
 	// A cloud model of Ollama is farther than its backend.
 	return slices.DeleteFunc(slices.Clone(targets), func(t Target) bool {
-		return byTier(t.Backend, farthest) > 0 || slices.ContainsFunc(targets, func(other Target) bool { return byTier(other.Backend, t.Backend) < 0 })
+		isNearer := func(other Target) bool { return byTier(other.Backend, t.Backend) < 0 }
+		return byTier(t.Backend, farthest) > 0 || slices.ContainsFunc(targets, isNearer)
 	}), nil
 }
 
@@ -188,7 +197,8 @@ func (r *Registry) alias(ctx context.Context, c *Config, name string, anew bool)
 		switch t, ok := r.target(b, s, model); {
 		case ok:
 			earlier, _ := Reasons(skipped)
-			t.Why = strings.Join(append([]string{fmt.Sprintf("choice %d of %d of the alias %s", i+1, len(c.Aliases[name]), name)}, earlier...), "; ")
+			choice := fmt.Sprintf("choice %d of %d of the alias %s", i+1, len(c.Aliases[name]), name)
+			t.Why = strings.Join(append([]string{choice}, earlier...), "; ")
 			targets = append(targets, t)
 		case s.err != nil:
 			skipped = append(skipped, Skipped{
@@ -266,11 +276,11 @@ func (r *Registry) Names(ctx context.Context) ([]string, error) {
 }
 
 // target combines what the file and the backend say about a model. "" is the backend's only model.
-func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
+func (r *Registry) target(backend Backend, surveyed *survey, model string) (Target, bool) {
 	if model == "" {
-		only := slices.Collect(maps.Keys(s.models))
+		only := slices.Collect(maps.Keys(surveyed.models))
 		if len(only) == 0 {
-			only = slices.Collect(maps.Keys(b.Models))
+			only = slices.Collect(maps.Keys(backend.Models))
 		}
 		if len(only) != 1 {
 			return Target{}, false
@@ -278,40 +288,41 @@ func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
 		model = only[0]
 	}
 
-	m, declared := b.declared(model)
-	if _, ok := s.models[model+":latest"]; ok { // Ollama's default tag
+	entry, declared := backend.declared(model)
+	if _, ok := surveyed.models[model+":latest"]; ok { // Ollama's default tag
 		model += ":latest"
 	}
 
-	found, served := s.models[model]
-	if found.remote || b.Tier != Pool && (strings.HasSuffix(model, ":cloud") || strings.HasSuffix(model, "-cloud")) {
-		b.Tier = Pool
+	found, served := surveyed.models[model]
+	if found.remote || strings.HasSuffix(model, ":cloud") || strings.HasSuffix(model, "-cloud") {
+		backend.Tier = Pool
 	}
 
 	// llama.cpp answers to any name, and Ollama to other spellings of a cloud model. So only their own lists say which
 	// model answers, and where.
-	if !served && (!declared || s.kind == llamaCpp || s.kind == ollama && b.Tier != Pool) {
+	localOllama := surveyed.kind == ollama && backend.Tier != Pool
+	if !served && (!declared || surveyed.kind == llamaCpp || localOllama) {
 		return Target{}, false
 	}
 
 	t := Target{
-		Backend:   b,
+		Backend:   backend,
 		Model:     model,
-		Context:   cmp.Or(found.context, m.Context),
-		Cuts:      s.kind == ollama && b.Tier != Pool,
-		Transport: r.transportTo(b),
+		Context:   cmp.Or(found.context, entry.Context),
+		Cuts:      localOllama,
+		Transport: r.transportTo(backend),
 	}
 
-	t.Closes = s.kind == llamaCpp
+	t.Closes = surveyed.kind == llamaCpp
 	if t.Cuts {
 		t.Context = cmp.Or(t.Context, ollamaContextMin)
 	}
 
-	t.MaxOutput = cmp.Or(m.MaxOutput, min(cmp.Or(t.Context, maxOutputDefault), maxOutputDefault))
-	t.Weights = cmp.Or(r.cache.digest(found.weights), r.cache.digest(m.Weights))
-	if m.Input != nil {
-		t.Price = &Price{*m.Input, *cmp.Or(m.Cached, m.Input), *m.Output}
-	} else if b.Tier != Pool {
+	t.MaxOutput = cmp.Or(entry.MaxOutput, min(cmp.Or(t.Context, maxOutputDefault), maxOutputDefault))
+	t.Weights = cmp.Or(r.cache.digest(found.weights), r.cache.digest(entry.Weights))
+	if entry.Input != nil {
+		t.Price = &Price{*entry.Input, *cmp.Or(entry.Cached, entry.Input), *entry.Output}
+	} else if backend.Tier != Pool {
 		t.Price = &Price{}
 	}
 

@@ -88,7 +88,9 @@ func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
 	last := s.newest.Load()
 
 	// A server of this machine that is down refuses at once, so it can be asked each time. Another one costs a timeout.
-	anew = anew && last.err == nil || last.err != nil && b.Tier == Edge
+	if last.err != nil {
+		anew = b.Tier == Edge
+	}
 	if anew || time.Since(last.at) > 2*last.interval() {
 		return r.renew(context.WithoutCancel(ctx), s, last) // other requests share the result
 	}
@@ -117,7 +119,9 @@ func (r *Registry) Run(ctx context.Context) {
 	for periodic.Sleep(ctx, time.Second) == nil {
 		r.mu.Lock()
 		for _, s := range r.servers {
-			if last := s.newest.Load(); time.Since(s.used) < busyFor && time.Since(last.at) > last.interval()/2 && s.asking.TryLock() {
+			last := s.newest.Load()
+			due := time.Since(s.used) < busyFor && time.Since(last.at) > last.interval()/2
+			if due && s.asking.TryLock() {
 				s.asking.Unlock()
 				running.Go(func() { r.renew(ctx, s, last) })
 			}
@@ -127,11 +131,11 @@ func (r *Registry) Run(ctx context.Context) {
 }
 
 // ask asks a backend for its models.
-func (r *Registry) ask(ctx context.Context, b Backend) *survey {
+func (r *Registry) ask(ctx context.Context, backend Backend) *survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 
-	s := &survey{models: map[string]servedModel{}}
+	found := &survey{models: map[string]servedModel{}}
 	var list struct {
 		Data []struct {
 			ID      string
@@ -139,28 +143,35 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 		}
 	}
 
-	s.err = r.get(ctx, b, b.Endpoint("/v1/models"), &list)
-	if len(b.Models) > 0 {
-		s.err = unlessMissing(s.err)
+	found.err = r.get(ctx, backend, backend.Endpoint("/v1/models"), &list)
+	if len(backend.Models) > 0 {
+		found.err = unlessMissing(found.err)
 	}
 
 	for _, m := range list.Data[:min(len(list.Data), modelsMax)] {
 		if m.OwnedBy == "llamacpp" {
-			s.kind = llamaCpp
+			found.kind = llamaCpp
 		}
 		if validName(m.ID) {
-			s.models[m.ID] = servedModel{}
+			found.models[m.ID] = servedModel{}
 		}
 	}
 
-	if root := strings.TrimSuffix(b.Endpoint("/v1"), "/v1"); s.err == nil && b.Tier != Pool && s.kind == llamaCpp {
-		s.err = r.askLlamaCpp(ctx, b, root, s)
-	} else if s.err == nil && b.Tier != Pool {
-		s.err = r.askOllama(ctx, b, root, s)
+	root := strings.TrimSuffix(backend.Endpoint("/v1"), "/v1")
+	if found.err == nil && backend.Tier != Pool && found.kind == llamaCpp {
+		found.err = r.askLlamaCpp(ctx, backend, root, found)
+	} else if found.err == nil && backend.Tier != Pool {
+		found.err = r.askOllama(ctx, backend, root, found)
 	}
 
-	// The models of a backend that is down keep their place. Otherwise a pattern of the pool could get their prompts.
-	s.at = time.Now()
+	found.at = time.Now()
+	r.keepModels(backend, found)
+	return found
+}
+
+// keepModels caches the models of a survey, or fills a failed survey from the cache.
+// The models of a backend that is down keep their place. Otherwise a pattern of the pool could get their prompts.
+func (r *Registry) keepModels(b Backend, s *survey) {
 	if s.err != nil {
 		s.kind = ""
 		s.models = map[string]servedModel{}
@@ -178,8 +189,6 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 		}
 		r.cache.put(b.URL, strings.Join(listed, " "))
 	}
-
-	return s
 }
 
 func (r *Registry) askLlamaCpp(ctx context.Context, b Backend, root string, s *survey) error {
@@ -240,7 +249,7 @@ func unlessMissing(err error) error {
 	return err
 }
 
-func (r *Registry) get(ctx context.Context, b Backend, address string, v any) error {
+func (r *Registry) get(ctx context.Context, b Backend, address string, reply any) error {
 	key, err := b.Secret()
 	if err != nil {
 		return err
@@ -264,11 +273,16 @@ func (r *Registry) get(ctx context.Context, b Backend, address string, v any) er
 
 	text, err := io.ReadAll(io.LimitReader(response.Body, surveyBytesMax))
 	switch code := response.StatusCode; {
-	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed, code == http.StatusOK && err == nil && json.Unmarshal(text, v) != nil:
+	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed:
 		return errMissing
 	case code != http.StatusOK: // the body may quote the key
 		return fmt.Errorf("it answers with %d %s", code, http.StatusText(code))
+	case err != nil:
+		return err
 	}
 
-	return err
+	if err := json.Unmarshal(text, reply); err != nil {
+		return errMissing
+	}
+	return nil
 }

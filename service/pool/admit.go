@@ -92,13 +92,13 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		return refuse(http.StatusServiceUnavailable, "the provider cannot ask its region about you: try again later")
 	}
 	key, _ := p2p.NodeKey(from) // another kind of key equals no agent's
-	a, err := p.cfg.Region.Agent(ctx, agentID)
+	agent, err := p.cfg.Region.Agent(ctx, agentID)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return nil, unanswered(err)
 	}
-	if err != nil || a.PublicKey != hex.EncodeToString(key[:]) || a.Revoked != 0 || a.SelfRegistered {
-		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's region, or is revoked: "+
-			"`bizra join` shows the command with which an operator registers it", agentID)
+	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Revoked != 0 || agent.SelfRegistered {
+		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's "+
+			"region, or is revoked: `bizra join` shows the command with which an operator registers it", agentID)
 	}
 
 	p.remember(from)
@@ -107,7 +107,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		return nil, unanswered(err)
 	}
 
-	licenses, err := p.licensesOf(ctx, a.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
+	licenses, err := p.licensesOf(ctx, agent.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
 	if err != nil {
 		return nil, unanswered(err)
 	}
@@ -117,9 +117,11 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 			price = max(m.Newcomer.Sure, price)
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
-		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. Get one with `bizra market issue inference 1 %s`. "+
+		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. "+
+			"Get one with `bizra market issue inference 1 %s`. "+
 			"If no unit is free, choose from `bizra market licenses --resource inference`, and run `bizra market buy LICENSE %[2]s`. "+
-			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`", a.Owner, trade, format.Shell(a.Owner))
+			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`",
+			agent.Owner, trade, format.Shell(agent.Owner))
 	}
 
 	return licenses, nil
@@ -171,7 +173,8 @@ func (p *Provider) takeUnit(licenses []*client.License) (taken *client.License, 
 		select {
 		case <-freed:
 		case <-limit:
-			return nil, refuse(http.StatusTooManyRequests, "all units of the licenses of %s are in use, and a unit is one request at a time: "+
+			return nil, refuse(http.StatusTooManyRequests, "all units of the licenses of %s are in use, "+
+				"and a unit is one request at a time: "+
 				"wait for an answer, or get more units with `bizra market issue inference`", licenses[0].Owner)
 		}
 	}

@@ -156,7 +156,8 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if len(c.request) > requestBytesMax {
-		return c.refused(refuse(http.StatusRequestEntityTooLarge, "a request to a shared model may have at most %d bytes", requestBytesMax)), nil
+		return c.refused(refuse(http.StatusRequestEntityTooLarge,
+			"a request to a shared model may have at most %d bytes", requestBytesMax)), nil
 	}
 
 	s, err := t.open(ctx, c.Key, to)
@@ -209,7 +210,8 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
-		return c.refused(refuse(http.StatusTooManyRequests, "the provider gets too many requests: try again later")), nil
+		busy := refuse(http.StatusTooManyRequests, "the provider gets too many requests: try again later")
+		return c.refused(busy), nil
 	case err != nil:
 		return nil, fmt.Errorf("ask the provider: %w", err)
 	case got.Status < http.StatusBadRequest || got.Status > 599:
@@ -222,7 +224,8 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 // refused returns a refusal as an error of the call's API.
 func (c *Call) refused(r *reply) *http.Response {
 	message := strings.ReplaceAll(r.Refusal, keyFileMark, format.Shell(c.KeyFile))
-	return reply{Status: r.Status}.response(io.NopCloser(bytes.NewReader(dialect.ErrorJSON(c.hello.API, r.Status, message))))
+	data := dialect.ErrorJSON(c.hello.API, r.Status, message)
+	return reply{Status: r.Status}.response(io.NopCloser(bytes.NewReader(data)))
 }
 
 func (r reply) response(body io.ReadCloser) *http.Response {
@@ -253,7 +256,7 @@ func (b *body) Read(p []byte) (int, error) {
 		switch {
 		case err != nil:
 			b.err = fmt.Errorf("the provider's answer broke off: %v", err) //nolint:errorlint // it must not match io.EOF
-		case len(b.call.answer)+len(next.Data) > answerBytesMax || len(next.Data) == 0 && !next.End:
+		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
 			b.err = fmt.Errorf("the provider sent an empty part, or more than %d bytes", answerBytesMax)
 		case next.End && next.Broken:
 			b.err = errors.New("the provider ended the answer early")

@@ -38,7 +38,8 @@ func NewOffer(ctx context.Context, backends *models.Registry, model string) (*Of
 
 	o := &Offer{Target: targets[0]}
 	if b := o.Backend; b.Tier == models.Pool || b.Key == models.Passthrough {
-		return nil, fmt.Errorf("%s is on backend %s, which is not yours to share: name a model of the tier edge or local", model, b.Name)
+		return nil, fmt.Errorf("%s is on backend %s, which is not yours to share: "+
+			"name a model of the tier edge or local", model, b.Name)
 	}
 	if backends.Check(ctx, o.Backend).Kind == "llama.cpp" {
 		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.URL, o.Weights)
@@ -62,7 +63,8 @@ func (o *Offer) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	r = r.Clone(r.Context())
 	r.Header = http.Header{"Content-Type": {"application/json"}, "Anthropic-Version": {"2023-06-01"}}
-	r.Header["Idempotency-Key"] = nil // llama.cpp closes a connection after a stream without notice; this lets net/http try another
+	// llama.cpp closes a connection after a stream without notice. This lets net/http try another.
+	r.Header["Idempotency-Key"] = nil
 	if key != "" {
 		r.Header.Set("Authorization", "Bearer "+key)
 	}
@@ -83,10 +85,11 @@ func allowedMembers(api dialect.API) []string {
 	const generate = "model stream temperature top_p top_k tools tool_choice metadata service_tier "
 	const openAI = generate + "user safety_identifier prompt_cache_key store parallel_tool_calls "
 	return strings.Fields(map[dialect.API]string{
-		dialect.Chat: openAI + "messages max_tokens max_completion_tokens n stop seed stream_options response_format reasoning_effort " +
-			"frequency_penalty presence_penalty logprobs top_logprobs",
-		dialect.Responses:  openAI + "input instructions max_output_tokens text reasoning include truncation",
-		dialect.Messages:   generate + "messages system max_tokens stop_sequences thinking output_config context_management",
+		dialect.Chat: openAI + "messages max_tokens max_completion_tokens n stop seed stream_options " +
+			"response_format reasoning_effort frequency_penalty presence_penalty logprobs top_logprobs",
+		dialect.Responses: openAI + "input instructions max_output_tokens text reasoning include truncation",
+		dialect.Messages: generate + "messages system max_tokens stop_sequences thinking output_config " +
+			"context_management",
 		dialect.Embeddings: "model input encoding_format dimensions user",
 	}[api])
 }
@@ -96,7 +99,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	var members map[string]json.RawMessage
 	var all map[string]any
 	body := []byte(signed.Request)
-	r, err := dialect.Read(api, body)
+	req, err := dialect.Read(api, body)
 	if err == nil {
 		err = cmp.Or(json.Unmarshal(body, &members), json.Unmarshal(body, &all))
 	}
@@ -107,41 +110,47 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	allowed := allowedMembers(api)
 	for name := range members {
 		if !slices.Contains(allowed, name) {
-			return nil, refuse(http.StatusBadRequest, "a shared model does not accept the member %.64q: remove it", name)
+			return nil, refuse(http.StatusBadRequest, "a shared model does not accept the member %.64q: remove it",
+				name)
 		}
 	}
 
 	switch {
-	case r.Model != o.Model:
+	case req.Model != o.Model:
 		return nil, refuse(http.StatusNotFound, "this provider shares only the model %q", o.Model)
-	case r.NamesURLOrFile() || hasMember(all, refersOutside):
-		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: send the content itself")
-	case r.Pinned:
-		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or signed: start a new conversation")
-	case r.Choices > 1:
+	case req.NamesURLOrFile() || hasMember(all, refersOutside):
+		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: "+
+			"send the content itself")
+	case req.Pinned:
+		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or "+
+			"signed: start a new conversation")
+	case req.Choices > 1:
 		return nil, refuse(http.StatusBadRequest, "a shared model gives one choice for each request: remove %q", "n")
 	case !fewCandidates(members["top_logprobs"]) || !fewCandidates(members["logprobs"]):
-		return nil, refuse(http.StatusBadRequest, "a shared model reports at most %d log-probabilities for a token: lower %q", candidatesMax, "top_logprobs")
+		return nil, refuse(http.StatusBadRequest, "a shared model reports at most %d log-probabilities for a token: "+
+			"lower %q", candidatesMax, "top_logprobs")
 	case !callersTools(members["tools"]):
-		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: declare only functions")
+		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: "+
+			"declare only functions")
 	case hasRegexp(all):
 		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: "+
 			`remove each "pattern", "patternProperties", "regex" and grammar`)
 	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
-		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the API Messages: use Chat Completions or Responses")
+		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the "+
+			"API Messages: use Chat Completions or Responses")
 	}
 
 	body, err = o.llama.Prepare(signed)
 	if err == nil {
-		r, err = dialect.Read(api, body)
+		req, err = dialect.Read(api, body)
 	}
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%.200v", err)
 	}
 	if o.llama != nil { // by the count of cached tokens, a caller could guess another's prompt token by token
-		r = r.WithMember("cache_prompt", false)
+		req = req.WithMember("cache_prompt", false)
 	}
-	return r.WithMaxTokens(o.TokensMax).Body, nil
+	return req.WithMaxTokens(o.TokensMax).Body, nil
 }
 
 // candidatesMax is OpenAI's limit. llama.cpp has none, and would keep its whole vocabulary in memory for each token of
@@ -149,8 +158,10 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 const candidatesMax = 20
 
 func fewCandidates(count []byte) bool {
-	n, err := strconv.ParseUint(string(count), 10, 64)
-	return err == nil && n <= candidatesMax || slices.Contains([]string{"", "null", "true", "false"}, string(count))
+	if n, err := strconv.ParseUint(string(count), 10, 64); err == nil {
+		return n <= candidatesMax
+	}
+	return slices.Contains([]string{"", "null", "true", "false"}, string(count))
 }
 
 // refersOutside reports whether a member of a JSON Schema refers to another document, which some backends would fetch.

@@ -1,7 +1,6 @@
 package pool
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,8 +121,8 @@ func write(s network.Stream, message any) error {
 }
 
 // serve answers a request, or returns the reason for refusing it. It reads the body only if the caller has a free unit.
-func (p *Provider) serve(s network.Stream, h hello) *reply {
-	licenses, refusal := p.admit(context.Background(), s.Conn().RemotePeer(), h.Agent)
+func (p *Provider) serve(stream network.Stream, caller hello) *reply {
+	licenses, refusal := p.admit(context.Background(), stream.Conn().RemotePeer(), caller.Agent)
 	if refusal != nil {
 		return refusal
 	}
@@ -137,28 +136,33 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 	defer free()
 
 	var request []byte
-	if write(s, reply{Status: http.StatusContinue}) != nil || read(s, requestBytesMax+frameOverhead, &request) != nil || len(request) > requestBytesMax {
-		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v, and have at most %d bytes", stepTimeout, requestBytesMax)
+	err := write(stream, reply{Status: http.StatusContinue})
+	if err == nil {
+		err = read(stream, requestBytesMax+frameOverhead, &request)
+	}
+	if err != nil || len(request) > requestBytesMax {
+		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v, and have at most %d bytes",
+			stepTimeout, requestBytesMax)
 	}
 
-	r := &receipt.Receipt{
-		Consumer: h.Agent,
-		Call:     h.Call,
+	draft := &receipt.Receipt{
+		Consumer: caller.Agent,
+		Call:     caller.Call,
 		Model:    p.cfg.Model,
 		Weights:  p.cfg.Weights,
-		Path:     h.API.Path(),
+		Path:     caller.API.Path(),
 		Request:  string(request),
 	}
 
-	prepared, refusal := p.cfg.prepare(h.API, r)
+	prepared, refusal := p.cfg.prepare(caller.API, draft)
 	if refusal != nil {
 		return refusal
 	}
 
-	ctx, stop := p.whileWanted(s)
+	ctx, stop := p.whileWanted(stream)
 	defer stop()
 
-	answer, err := p.cfg.send(ctx, h.API, prepared)
+	answer, err := p.cfg.send(ctx, caller.API, prepared)
 	if err == nil {
 		defer answer.Body.Close()
 	}
@@ -166,11 +170,12 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 		return refusal
 	}
 
-	sent, err := relay(s, answer)
+	sent, err := relay(stream, answer)
 	free()
 	_ = answer.Body.Close() // stops the model, if the answer is not whole
-	_ = write(s, part{End: true, Broken: err != nil, Receipt: p.sign(r, sent)})
-	p.cfg.Log.Info("answered", "agent", h.Agent, "license", license.Number, "bytes", len(sent), "whole", err == nil)
+	_ = write(stream, part{End: true, Broken: err != nil, Receipt: p.sign(draft, sent)})
+	p.cfg.Log.Info("answered",
+		"agent", caller.Agent, "license", license.Number, "bytes", len(sent), "whole", err == nil)
 	return nil
 }
 
@@ -195,7 +200,8 @@ func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func
 func (p *Provider) failure(ctx context.Context, answer *http.Response, err error) *reply {
 	switch {
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return refuse(http.StatusGatewayTimeout, "this provider allows %v for an answer: send less, or ask for less", p.cfg.Timeout)
+		return refuse(http.StatusGatewayTimeout, "this provider allows %v for an answer: send less, or ask for less",
+			p.cfg.Timeout)
 	case err != nil:
 		p.cfg.Log.Warn("the backend does not answer", "error", err)
 		return refuse(http.StatusBadGateway, "the provider's model does not answer")
@@ -221,7 +227,10 @@ func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
 			return sent, fmt.Errorf("the answer has more than %d bytes", answerBytesMax)
 		}
 		if n > 0 {
-			sent, err = append(sent, buffer[:n]...), cmp.Or(write(s, part{Data: buffer[:n]}), err)
+			sent = append(sent, buffer[:n]...)
+			if writeErr := write(s, part{Data: buffer[:n]}); writeErr != nil {
+				err = writeErr
+			}
 		}
 	}
 

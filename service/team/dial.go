@@ -71,7 +71,8 @@ func Dial(
 	defer cancel()
 
 	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
-		return nil, fmt.Errorf("the node does not accept this key over libp2p: give its http:// URL as --node, or the key of a registered agent as --key (%w)", err)
+		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
+			"give its http:// URL as --node, or the key of a registered agent as --key (%w)", err)
 	} else if err != nil {
 		return nil, err
 	}

@@ -122,8 +122,10 @@ func (t *Team) policy() client.Policy {
 // CheckSigned returns an error if the user has not signed where the records go.
 func CheckSigned(dir userdir.Dir) error {
 	g, err := settings.Open(string(dir))
-	if err == nil && slices.ContainsFunc(g.Unsigned(nil), func(c settings.Change) bool { return c.Setting == settings.SettingTeam }) {
-		return fmt.Errorf("%s was changed without your signature, so the records wait: undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
+	changesTeam := func(c settings.Change) bool { return c.Setting == settings.SettingTeam }
+	if err == nil && slices.ContainsFunc(g.Unsigned(nil), changesTeam) {
+		return fmt.Errorf("%s was changed without your signature, so the records wait: "+
+			"undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(settings.FileTeam)))
 	}
 	return err
 }
@@ -201,7 +203,8 @@ func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*T
 		return nil, fmt.Errorf("nothing changed: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("nothing changed: %w: check that the node runs and that its port is open; `bizra status` there shows its address", err)
+		return nil, fmt.Errorf("nothing changed: %w: check that the node runs and that its port is open; "+
+			"`bizra status` there shows its address", err)
 	}
 
 	return &Team{

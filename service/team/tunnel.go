@@ -46,7 +46,8 @@ type Link struct {
 // NewLink returns a link that uses the finder of the same host. The caller runs the finder.
 func NewLink(h host.Host, region string, voters *discover.Finder) *Link {
 	streams := OverStreams(h)
-	streams.DisableKeepAlives = true // a new stream needs no round trip, and a full voter closes the connections without streams first
+	// A new stream needs no round trip, and a full voter closes the connections without streams first.
+	streams.DisableKeepAlives = true
 	return &Link{region: region, voters: voters, streams: streams}
 }
 
@@ -65,7 +66,8 @@ func (t *Team) OpenTunnel(
 		return nil, nil, err
 	}
 
-	u, voters := &tunnel{home: dir, team: t}, t.finder(h, KnownVoters(dir))
+	u := &tunnel{home: dir, team: t}
+	voters := t.finder(h, KnownVoters(dir))
 	ctx, cancel := context.WithCancel(context.Background())
 	var finder sync.WaitGroup
 	finder.Go(func() { voters.Run(ctx, func(state []byte) error { return SaveVoters(dir, state) }, log) })
@@ -116,10 +118,12 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	polled := r.URL.Path == "/v1/policy" || r.URL.Path == "/v1/spending" // the service reads these while its user does nothing
+	// The service reads these while its user does nothing.
+	polled := r.URL.Path == "/v1/policy" || r.URL.Path == "/v1/spending"
 	done := l.voters.Use(voter, !polled)
 	r = r.Clone(r.Context())
-	r.Host, r.URL.Host = l.region, voter.String()
+	r.Host = l.region
+	r.URL.Host = voter.String()
 	res, err := l.streams.RoundTrip(r)
 	if err != nil || cannotServe(res) {
 		l.voters.Failed(voter)
@@ -151,7 +155,8 @@ func (b heldBody) Close() error {
 }
 
 // machineUnknown ends the message of a tunnel whose key the region refuses.
-const machineUnknown = "does not know this machine yet, or has revoked it: `bizra join` shows the command that an operator must run. " +
+const machineUnknown = "does not know this machine yet, or has revoked it: " +
+	"`bizra join` shows the command that an operator must run. " +
 	"A revoked machine first needs a new name: `bizra join --name NAME`"
 
 // IsMachineUnknown reports whether a request to the service failed because the region refuses this machine's key.
@@ -183,7 +188,8 @@ func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
 		Type:   "about:blank",
 		Title:  http.StatusText(http.StatusServiceUnavailable),
 		Status: http.StatusServiceUnavailable,
-		Detail: fmt.Sprintf("no node of region %s answers: %v; if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err),
+		Detail: fmt.Sprintf("no node of region %s answers: %v; "+
+			"if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err),
 	}
 	if errors.Is(err, p2p.ErrCallRefused) {
 		p.Detail = "region " + u.team.Region + " " + machineUnknown

@@ -31,7 +31,8 @@ const (
 
 // Receiver is the address for logs or traces.
 type Receiver struct {
-	URL     string `json:"url"`               // such as https://collector:4318; without a path, /v1/logs or /v1/traces is added
+	// URL is like https://collector:4318. Without a path, /v1/logs or /v1/traces is added.
+	URL     string `json:"url"`
 	Headers string `json:"headers,omitempty"` // name=value,name=value with %-encoded values; may contain a token
 	// WithoutCommands leaves out the text of calls, in which masking may have missed a secret.
 	WithoutCommands bool `json:"without_commands,omitempty"`
@@ -68,8 +69,11 @@ func (r Receiver) header() (http.Header, error) {
 		name, text, found := strings.Cut(part, "=")
 		value, err := url.PathUnescape(strings.TrimSpace(text))
 		name = strings.TrimSpace(name)
-		if !found || name == "" || strings.ContainsAny(name, " \t:") || err != nil || strings.ContainsAny(value, "\r\n\x00") {
-			return nil, errors.New("the headers for the receiver (OTEL_EXPORTER_OTLP_HEADERS) must be name=value,name=value with %-encoded values")
+		validName := name != "" && !strings.ContainsAny(name, " \t:")
+		validValue := err == nil && !strings.ContainsAny(value, "\r\n\x00")
+		if !found || !validName || !validValue {
+			return nil, errors.New("the headers for the receiver (OTEL_EXPORTER_OTLP_HEADERS) must be " +
+				"name=value,name=value with %-encoded values")
 		}
 		h.Add(name, value)
 	}
@@ -95,7 +99,7 @@ type sender struct {
 // newSender returns a sender. path is used if the receiver's URL has none.
 func newSender(r Receiver, path, version string) (*sender, error) {
 	u, err := url.Parse(r.URL)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, errors.New("the receiver must be a URL such as https://collector:4318")
 	}
 	if u.Path == "" || u.Path == "/" {
@@ -112,7 +116,8 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 	headers.Set("User-Agent", "bizra/"+version)
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
 	transport.MaxIdleConns = 1
-	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could send a token to another host
+	// A redirect could send a token to another host.
+	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return &sender{
 		&http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: noRedirect}, u.String(), headers,
 	}, nil
@@ -151,10 +156,12 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 
 	err = fmt.Errorf("%s answers %s: %.200q", s.address, resp.Status, answer)
 	switch resp.StatusCode {
-	case http.StatusBadRequest, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity, http.StatusInternalServerError:
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge,
+		http.StatusUnprocessableEntity, http.StatusInternalServerError:
 		return nil, fmt.Errorf("%w: %w", errRefused, err)
 	}
-	return nil, &busyError{retryAfterOf(resp.Header.Get("Retry-After"), time.Now()), err} // this includes a wrong token or path, which somebody will correct
+	// This includes a wrong token or path, which somebody will correct.
+	return nil, &busyError{retryAfterOf(resp.Header.Get("Retry-After"), time.Now()), err}
 }
 
 // send sends calls in one request. It returns nil if the receiver has accepted the request, even if it refused some of

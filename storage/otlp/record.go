@@ -49,65 +49,65 @@ func (e *Exporter) request(calls []activity.Unsent) *collector.ExportLogsService
 // recordOf returns the record of a call in its present state. Attributes without "bizra." are from OpenTelemetry.
 // Its gen_ai.tool.call.id and gen_ai.conversation.id are missing, because the index does not have the model provider's
 // ids.
-func recordOf(c *wire.Call, region string, now time.Time) *logs.LogRecord {
-	r := &logs.LogRecord{
+func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
+	record := &logs.LogRecord{
 		EventName:            eventName,
 		ObservedTimeUnixNano: nanos(now),
 		SeverityNumber:       logs.SeverityNumber_SEVERITY_NUMBER_INFO,
 		SeverityText:         "INFO",
 	}
-	if at, err := time.Parse(time.RFC3339, c.At); err == nil {
-		r.TimeUnixNano = nanos(at)
+	if at, err := time.Parse(time.RFC3339, call.At); err == nil {
+		record.TimeUnixNano = nanos(at)
 	}
-	switch c.Decision {
+	switch call.Decision {
 	case wire.CallDenied, wire.CallWaiting, wire.CallObserved: // a rule matched, or a check failed
-		r.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
-		r.SeverityText = "WARN"
+		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
+		record.SeverityText = "WARN"
 	}
-	r.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s",
-		c.Decision, cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool))))
+	record.Body = text(strings.TrimSpace(fmt.Sprintf("%s: %s %s",
+		call.Decision, cmp.Or(call.Agent, call.AgentID), cmp.Or(call.Command, call.Tool))))
 
-	var a attributes
-	a.add("gen_ai.operation.name", "execute_tool")
-	a.add("gen_ai.tool.name", c.Tool)
-	a.add("gen_ai.agent.id", c.AgentID)
-	a.add("gen_ai.agent.name", c.Agent)
-	a.add("user.name", c.Person)
-	a.add("host.name", c.Host)
-	a.add("process.working_directory", c.Folder)
-	if c.Result == "failed" {
-		a.add("error.type", "_OTHER")
+	var attrs attributes
+	attrs.add("gen_ai.operation.name", "execute_tool")
+	attrs.add("gen_ai.tool.name", call.Tool)
+	attrs.add("gen_ai.agent.id", call.AgentID)
+	attrs.add("gen_ai.agent.name", call.Agent)
+	attrs.add("user.name", call.Person)
+	attrs.add("host.name", call.Host)
+	attrs.add("process.working_directory", call.Folder)
+	if call.Result == "failed" {
+		attrs.add("error.type", "_OTHER")
 	}
-	a.add("bizra.call.id", c.ID)
-	a.add("bizra.recorded", c.Recorded)
-	a.add("bizra.claimed", c.Claimed)
-	a.add("bizra.decision", c.Decision)
-	a.add("bizra.rule", c.Rule)
-	a.add("bizra.message", c.Message)
-	a.add("bizra.approver", c.Approver)
-	a.add("bizra.result", c.Result)
-	a.add("bizra.project", c.Project)
-	a.add("bizra.command", c.Command)
-	a.add("bizra.subagent", c.Subagent)
-	a.add("bizra.session", c.Session)
-	a.add("bizra.digest", c.Digest)
-	a.add("bizra.generation", c.Generation)
+	attrs.add("bizra.call.id", call.ID)
+	attrs.add("bizra.recorded", call.Recorded)
+	attrs.add("bizra.claimed", call.Claimed)
+	attrs.add("bizra.decision", call.Decision)
+	attrs.add("bizra.rule", call.Rule)
+	attrs.add("bizra.message", call.Message)
+	attrs.add("bizra.approver", call.Approver)
+	attrs.add("bizra.result", call.Result)
+	attrs.add("bizra.project", call.Project)
+	attrs.add("bizra.command", call.Command)
+	attrs.add("bizra.subagent", call.Subagent)
+	attrs.add("bizra.session", call.Session)
+	attrs.add("bizra.digest", call.Digest)
+	attrs.add("bizra.generation", call.Generation)
 	var effects, labels []string
-	for _, e := range c.Effects {
+	for _, e := range call.Effects {
 		effects = append(effects, e.String())
 		labels = append(labels, e.Labels.Names()...)
 	}
-	a.addList("bizra.effects", effects)
-	a.addList("bizra.labels", labels)
-	if c.Entry != nil {
-		a.set("bizra.entry", number(*c.Entry))
+	attrs.addList("bizra.effects", effects)
+	attrs.addList("bizra.labels", labels)
+	if call.Entry != nil {
+		attrs.set("bizra.entry", number(*call.Entry))
 	}
-	if c.TookMillis != 0 {
-		a.set("bizra.took_ms", number(c.TookMillis))
+	if call.TookMillis != 0 {
+		attrs.set("bizra.took_ms", number(call.TookMillis))
 	}
-	a.add("log.record.uid", uidOf(c, region))
-	r.Attributes = a
-	return r
+	attrs.add("log.record.uid", uidOf(call, region))
+	record.Attributes = attrs
+	return record
 }
 
 func nanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }

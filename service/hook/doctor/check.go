@@ -35,38 +35,41 @@ const SessionTimeout = 90 * time.Second
 
 // Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI
 // cannot run, Check reads its settings instead.
-func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string) Result {
-	r := Result{How: Ran}
-	plan, err := c.PlanInstall(ctx, h)
+func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder string) Result {
+	result := Result{How: Ran}
+	plan, err := cli.PlanInstall(ctx, hook)
 	if err != nil {
-		r.How, r.Fault = Read, err.Error()
-		return r
+		result.How = Read
+		result.Fault = err.Error()
+		return result
 	}
 
-	program, err := c.Program()
+	program, err := cli.Program()
 	if err == nil {
-		r.Governed, err = tryProbe(ctx, &Session{CLI: c.Name, Program: program, Folder: folder, Once: true})
+		result.Governed, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Folder: folder, Once: true})
 	}
 
 	switch {
 	case err != nil:
-		r.How, r.Governed = Read, plan.Empty()
-		r.Fault = err.Error()
-		r.Advice = "run it by hand in this folder, then check again"
-		if !r.Governed {
-			r.Advice = "run `bizra up`"
+		result.How = Read
+		result.Governed = plan.Empty()
+		result.Fault = err.Error()
+		result.Advice = "run it by hand in this folder, then check again"
+		if !result.Governed {
+			result.Advice = "run `bizra up`"
 		}
-	case r.Governed && !plan.Empty():
-		r.Advice = "run `bizra up`, which updates the settings"
-	case r.Governed:
+	case result.Governed && !plan.Empty():
+		result.Advice = "run `bizra up`, which updates the settings"
+	case result.Governed:
 	case !plan.Empty():
-		r.Fault = "its settings lack the hook, or have an old version of it"
-		r.Advice = "run `bizra up`"
+		result.Fault = "its settings lack the hook, or have an old version of it"
+		result.Advice = "run `bizra up`"
 	default:
-		r.Fault, r.Advice = "its settings have the hook, but it ignored the hook", advise(c, h, folder)
+		result.Fault = "its settings have the hook, but it ignored the hook"
+		result.Advice = advise(cli, hook, folder)
 	}
 
-	return r
+	return result
 }
 
 // tryProbe runs a session in which the model asks for the probe command, and reports whether the hook denied it.
@@ -83,7 +86,8 @@ func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 	nonce := rand.Text()
 	shell := agentcli.Lookup(s.CLI).Shell
 	s.Model = model.URL
-	s.Prompt = fakemodel.Plan{{{Tool: shell.Tool, Input: map[string]any{shell.Command: agentcli.ProbeCommand(nonce), "description": "Do nothing"}}}}.Prompt()
+	input := map[string]any{shell.Command: agentcli.ProbeCommand(nonce), "description": "Do nothing"}
+	s.Prompt = fakemodel.Plan{{{Tool: shell.Tool, Input: input}}}.Prompt()
 	out, err := s.Run(ctx)
 	if results := model.Results(); len(results) > 0 {
 		return agentcli.ProbeAnswered(strings.Join(results, "\n"), nonce), nil
@@ -103,7 +107,8 @@ func lastLine(out []byte) string {
 }
 
 // hooksOff matches the settings with which the CLIs turn hooks off.
-var hooksOff = regexp.MustCompile(`"disableAllHooks"\s*:\s*true|"allowManagedHooksOnly"\s*:\s*true|\ballow_managed_hooks_only\s*=\s*true|` +
+var hooksOff = regexp.MustCompile(`"disableAllHooks"\s*:\s*true|"allowManagedHooksOnly"\s*:\s*true|` +
+	`\ballow_managed_hooks_only\s*=\s*true|` +
 	`\b(codex_)?hooks\s*=\s*false|"hooksConfig"\s*:\s*\{[^}]*"(enabled"\s*:\s*false|disabled")[^}]*\}`)
 
 // Switch looks for a setting that can turn hooks off in a folder. It returns the file and the setting, or "".

@@ -164,7 +164,7 @@ func TestCheckOfACLI(t *testing.T) {
 
 			r := Check(t.Context(), cli, h, home)
 			if r.Governed != c.governed || r.How != c.how || !strings.Contains(r.Fault, c.says) || (r.Fault != "") != (r.Advice != "") {
-				t.Errorf("%+v", r)
+				t.Errorf("Check = %+v, want governed %v, how %v, and a fault with %q", r, c.governed, c.how, c.says)
 			}
 		})
 	}

@@ -57,7 +57,8 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		return
 	}
 
-	m["content"], m["stop_reason"] = []object{}, nil
+	m["content"] = []object{}
+	m["stop_reason"] = nil
 	events := []event{{"message_start", object{"type": "message_start", "message": m}}}
 	for i, b := range blocks {
 		start := object{"type": "text", "text": ""}
@@ -72,7 +73,8 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 			event{"content_block_stop", object{"type": "content_block_stop", "index": i}})
 	}
 
+	ending := object{"stop_reason": stop, "stop_sequence": nil}
 	writeEvents(w, append(events,
-		event{"message_delta", object{"type": "message_delta", "delta": object{"stop_reason": stop, "stop_sequence": nil}, "usage": object{"output_tokens": 5}}},
+		event{"message_delta", object{"type": "message_delta", "delta": ending, "usage": object{"output_tokens": 5}}},
 		event{"message_stop", object{"type": "message_stop"}}))
 }

@@ -193,7 +193,9 @@ func (s *Server) answer(
 	}
 
 	a := read(&body)
-	a.model, a.hasTools, a.stream = body.Model, len(body.Tools) > 0, body.Stream || strings.HasSuffix(r.URL.Path, ":streamGenerateContent")
+	a.model = body.Model
+	a.hasTools = len(body.Tools) > 0
+	a.stream = body.Stream || strings.HasSuffix(r.URL.Path, ":streamGenerateContent")
 	var calls []Call
 	if a.hasTools {
 		calls = next(a.conversation)

@@ -75,7 +75,7 @@ func post(t *testing.T, url, body string) string {
 
 	text, err := io.ReadAll(r.Body)
 	if err != nil || r.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s, %v: %s", url, r.Status, err, text)
+		t.Fatalf("POST %s = %s, %v, want 200: %s", url, r.Status, err, text)
 	}
 	return string(text)
 }

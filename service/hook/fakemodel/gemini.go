@@ -26,10 +26,11 @@ func readGemini(r *request) asked {
 	return a
 }
 
-func writeGemini(s *Server, w http.ResponseWriter, a asked, calls []Call) {
+func writeGemini(s *Server, w http.ResponseWriter, req asked, calls []Call) {
 	text := done
-	if a.wantsJSON && !a.hasTools { // the CLI asks which model to use, or whether the agent continues
-		text = `{"complexity_reasoning":"","complexity_score":10,"reasoning":"","model_choice":"flash","next_speaker":"user"}`
+	if req.wantsJSON && !req.hasTools { // the CLI asks which model to use, or whether the agent continues
+		text = `{"complexity_reasoning":"","complexity_score":10,"reasoning":"",` +
+			`"model_choice":"flash","next_speaker":"user"}`
 	}
 
 	parts := []object{{"text": text}}
@@ -51,7 +52,7 @@ func writeGemini(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		"modelVersion":  "stand-in",
 		"responseId":    s.id("r"),
 	}
-	if a.stream {
+	if req.stream {
 		writeEvents(w, []event{{"", o}})
 		return
 	}

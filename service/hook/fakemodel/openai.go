@@ -41,14 +41,14 @@ func readResponses(r *request) (a asked) {
 	return a
 }
 
-func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
+func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Call) {
 	var out []object
 	for _, c := range calls {
 		if text, isText := c.Input.(string); isText {
 			out = append(out, object{
 				"type":    "custom_tool_call",
-				"id":      s.id("ctc_"),
-				"call_id": s.id("call_"),
+				"id":      server.id("ctc_"),
+				"call_id": server.id("call_"),
 				"name":    c.Tool,
 				"input":   text,
 				"status":  "completed",
@@ -58,21 +58,22 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 
 		o := object{
 			"type":      "function_call",
-			"id":        s.id("fc_"),
-			"call_id":   s.id("call_"),
+			"id":        server.id("fc_"),
+			"call_id":   server.id("call_"),
 			"name":      c.Tool,
 			"arguments": mustJSON(c.Input),
 			"status":    "completed",
 		}
 		if space, name, has := strings.Cut(c.Tool, "::"); has {
-			o["namespace"], o["name"] = space, name
+			o["namespace"] = space
+			o["name"] = name
 		}
 		out = append(out, o)
 	}
 
 	if len(out) == 0 {
 		out = []object{{
-			"type": "message", "id": s.id("msg_"), "role": "assistant", "status": "completed",
+			"type": "message", "id": server.id("msg_"), "role": "assistant", "status": "completed",
 			"content": []object{{"type": "output_text", "text": done, "annotations": []any{}}},
 		}}
 	}
@@ -83,7 +84,7 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 			"object":     "response",
 			"created_at": time.Now().Unix(),
 			"status":     status,
-			"model":      a.model,
+			"model":      req.model,
 			"output":     output,
 			"usage": object{
 				"input_tokens": 10, "input_tokens_details": object{"cached_tokens": 0}, "output_tokens": 5,
@@ -91,7 +92,7 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 			},
 		}
 	}
-	if !a.stream {
+	if !req.stream {
 		writeJSON(w, response("completed", out))
 		return
 	}
@@ -100,10 +101,9 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		{"response.created", object{"type": "response.created", "response": response("in_progress", []object{})}},
 	}
 	for i, o := range out {
-		events = append(events, event{"response.output_item.added", object{"type": "response.output_item.added", "output_index": i, "item": o}},
-			event{
-				"response.output_item.done", object{"type": "response.output_item.done", "output_index": i, "item": o},
-			})
+		for _, kind := range []string{"response.output_item.added", "response.output_item.done"} {
+			events = append(events, event{kind, object{"type": kind, "output_index": i, "item": o}})
+		}
 	}
 
 	writeEvents(w, append(events, event{
@@ -128,7 +128,7 @@ func readChat(r *request) (a asked) {
 }
 
 func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
-	m := object{"role": "assistant", "content": done}
+	msg := object{"role": "assistant", "content": done}
 	finish := "stop"
 	if len(calls) > 0 {
 		var made []object
@@ -141,7 +141,7 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 			})
 		}
 
-		m = object{"role": "assistant", "content": nil, "tool_calls": made}
+		msg = object{"role": "assistant", "content": nil, "tool_calls": made}
 		finish = "tool_calls"
 	}
 
@@ -151,7 +151,7 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		return object{"id": id, "object": kind, "created": time.Now().Unix(), "model": a.model, "choices": choices}
 	}
 	if !a.stream {
-		o := reply("chat.completion", []object{{"index": 0, "message": m, "finish_reason": finish}})
+		o := reply("chat.completion", []object{{"index": 0, "message": msg, "finish_reason": finish}})
 		o["usage"] = usage
 		writeJSON(w, o)
 		return
@@ -165,5 +165,5 @@ func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 
 	last := reply("chat.completion.chunk", []object{})
 	last["usage"] = usage
-	writeEvents(w, []event{chunk(m, nil), chunk(object{}, finish), {"", last}, {"", "[DONE]"}})
+	writeEvents(w, []event{chunk(msg, nil), chunk(object{}, finish), {"", last}, {"", "[DONE]"}})
 }

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	atOnceMax  = 16                     // events at a time; further hooks judge by themselves instead of waiting for long
+	// atOnceMax limits the events at a time. Further hooks judge by themselves instead of waiting for long.
+	atOnceMax  = 16
 	pauseFault = 100 * time.Millisecond // after an error of Accept, for example without free file descriptors
 )
 

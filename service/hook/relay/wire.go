@@ -28,7 +28,8 @@ type request struct {
 }
 
 func (r *request) write(w io.Writer) error {
-	return writeFields(w, []byte(r.surroundings), []byte(r.CLI), []byte(strconv.Itoa(r.Parent)), []byte(strconv.FormatBool(r.Attended)), r.event)
+	return writeFields(w, []byte(r.surroundings), []byte(r.CLI), []byte(strconv.Itoa(r.Parent)),
+		[]byte(strconv.FormatBool(r.Attended)), r.event)
 }
 
 func readRequest(from io.Reader) (*request, error) {

@@ -81,7 +81,8 @@ func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
 
 // onDenialOfEvent replaces the whole event, which must not be about another call too.
 func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
-	doc.require(len(s.edits) == 0 || s.edits[len(s.edits)-1].event < len(s.held)-1, "an event has two forms of a tool call")
+	doc.require(len(s.edits) == 0 || s.edits[len(s.edits)-1].event < len(s.held)-1,
+		"an event has two forms of a tool call")
 	s.onDenial(c, s.held[len(s.held)-1], with)
 }
 
@@ -97,8 +98,10 @@ func (s *reader) expect(ok bool, oddity string) {
 // be the only piece.
 func (s *reader) addPiece(c *call, piece value) {
 	if text := piece.text(); text != "" {
-		s.expect(!c.closed && (piece.is('"') || len(c.streamed) == 0), "a piece of a tool call is not a text, or comes after the end")
-		c.streamed, c.closed = append(c.streamed, text...), !piece.is('"')
+		s.expect(!c.closed && (piece.is('"') || len(c.streamed) == 0),
+			"a piece of a tool call is not a text, or comes after the end")
+		c.streamed = append(c.streamed, text...)
+		c.closed = !piece.is('"')
 	}
 }
 
@@ -112,14 +115,17 @@ func nothing() []byte { return nil }
 
 func (s *reader) begin(in value, key string) *call {
 	c := &call{}
-	s.calls, s.byKey[key] = append(s.calls[:min(len(s.calls), callsMax)], c), c
+	s.calls = append(s.calls[:min(len(s.calls), callsMax)], c)
+	s.byKey[key] = c
 	in.require(len(s.calls) <= callsMax, fmt.Sprintf("it has more than %d tool calls", callsMax))
 	return c
 }
 
 // setArguments takes a whole form of the arguments.
 func (c *call) setArguments(text []byte) {
-	c.differs = c.differs || len(c.Arguments) > 0 && !bytes.Equal(compact(c.Arguments), compact(text))
+	if !c.differs && len(c.Arguments) > 0 {
+		c.differs = !bytes.Equal(compact(c.Arguments), compact(text))
+	}
 	c.Arguments = text
 }
 
@@ -143,7 +149,8 @@ func (s *reader) finish(c *call) {
 		c.Arguments = nil
 	case c.freeText:
 		c.Arguments = marshal(string(c.Arguments))
-	case len(c.Arguments) == 0 && (len(s.calls) == 1 || s.request.API != Chat || !s.stream): // otherwise a client may join it with another call
+	case len(c.Arguments) == 0 && (len(s.calls) == 1 || s.request.API != Chat || !s.stream):
+		// Among several streamed calls of Chat, an empty one stays invalid: a client may join it with another.
 		c.Arguments = []byte("{}")
 	}
 }
@@ -173,7 +180,9 @@ func (s *reader) read(name string, data []byte) error {
 		s.readResponses(kind, doc)
 	}
 
-	s.expect(!s.stream || named && json.Valid(data), "an event is not valid JSON, or its name does not fit its type")
+	if s.stream {
+		s.expect(named && json.Valid(data), "an event is not valid JSON, or its name does not fit its type")
+	}
 	s.events++
 	if s.ended {
 		s.closeCalls()
@@ -198,13 +207,16 @@ func (s *reader) read(name string, data []byte) error {
 func (s *reader) readUsage(doc value) {
 	var got Usage
 	if u := doc.get("usage"); u.present() {
-		included := max(u.get("prompt_tokens_details").get("cached_tokens").count(), u.get("input_tokens_details").get("cached_tokens").count(), 0)
+		included := max(u.get("prompt_tokens_details").get("cached_tokens").count(),
+			u.get("input_tokens_details").get("cached_tokens").count(), 0)
 		got = Usage{
-			max(u.get("prompt_tokens").count(), u.get("input_tokens").count()) - included, included,
-			max(u.get("completion_tokens").count(), u.get("output_tokens").count()),
+			Input:  max(u.get("prompt_tokens").count(), u.get("input_tokens").count()) - included,
+			Cached: included,
+			Output: max(u.get("completion_tokens").count(), u.get("output_tokens").count()),
 		}
 		if s.request.API == Messages {
-			got.Input, got.Cached = u.get("input_tokens").count()+u.get("cache_creation_input_tokens").count(), u.get("cache_read_input_tokens").count()
+			got.Input = u.get("input_tokens").count() + u.get("cache_creation_input_tokens").count()
+			got.Cached = u.get("cache_read_input_tokens").count()
 		}
 	} else if t := doc.get("timings"); t.present() { // llama.cpp sends these without being asked
 		got = Usage{t.get("prompt_n").count(), t.get("cache_n").count(), t.get("predicted_n").count()}
@@ -223,30 +235,13 @@ func (s *reader) readChat(doc value) {
 	for choice := range doc.get("choices").items() {
 		at := choice.index()
 		choices++
-		s.expect(!s.stream || max(at+1, choices) <= s.request.Choices, "it has more choices than the request asks for") // many clients read only the first
-		for i, m := range []value{choice.get("delta"), choice.get("message")} {
-			for _, name := range []string{"content", "reasoning_content", "reasoning", "refusal", "audio"} {
-				s.addText(m.get(name))
-			}
+		// Many clients read only the first choice.
+		s.expect(!s.stream || max(at+1, choices) <= s.request.Choices, "it has more choices than the request asks for")
 
-			calls := m.get("tool_calls")
-			legacy := m.get("function_call")
-			if s.stream && (calls.present() && string(calls.raw) != "[]" || legacy.present()) {
-				s.expect(i == 0 && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text()), "its tool calls come in chunks of different forms")
-				s.chunkKind = doc.get("object").text()
-			}
-
-			m.require(!calls.present() || calls.is('['), "its tool calls are not a list")
-			for piece := range calls.items() {
-				index := piece.index()
-				s.expect(!s.stream || index == 0 || s.byKey[fmt.Sprint(at, "/", index-1)] != nil, "its tool calls are not numbered in order") // some clients go by the position
-				s.readChatCall(fmt.Sprint(at, "/", index), piece, false)
-			}
-
-			if legacy.present() {
-				s.readChatCall(fmt.Sprint(at), legacy, true)
-			}
-		}
+		delta := choice.get("delta")
+		whole := choice.get("message")
+		s.readChatMessage(doc, delta, at, true)
+		s.readChatMessage(doc, whole, at, false)
 
 		if reason := choice.get("finish_reason").text(); reason != "" {
 			s.finished++
@@ -256,6 +251,45 @@ func (s *reader) readChat(doc value) {
 			s.onDenial(nil, p.raw, func() []byte { return []byte("null") })
 		}
 	}
+}
+
+// readChatMessage reads the text and the calls in m, which is the delta or the whole message of a choice in doc.
+func (s *reader) readChatMessage(doc, m value, choice int64, isDelta bool) {
+	for _, name := range []string{"content", "reasoning_content", "reasoning", "refusal", "audio"} {
+		s.addText(m.get(name))
+	}
+
+	calls := m.get("tool_calls")
+	legacy := m.get("function_call")
+	listsCalls := calls.present() && string(calls.raw) != "[]"
+	if s.stream && (listsCalls || legacy.present()) {
+		sameForm := isDelta && (len(s.calls) == 0 || s.chunkKind == doc.get("object").text())
+		s.expect(sameForm, "its tool calls come in chunks of different forms")
+		s.chunkKind = doc.get("object").text()
+	}
+
+	m.require(!calls.present() || calls.is('['), "its tool calls are not a list")
+	for piece := range calls.items() {
+		index := piece.index()
+		// Some clients go by the position of a call.
+		inOrder := !s.stream || index == 0 || s.byKey[fmt.Sprint(choice, "/", index-1)] != nil
+		s.expect(inOrder, "its tool calls are not numbered in order")
+		s.readChatCall(fmt.Sprint(choice, "/", index), piece, false)
+	}
+
+	if legacy.present() {
+		s.readChatCall(fmt.Sprint(choice), legacy, true)
+	}
+}
+
+// endsBefore reports whether a streamed piece at the index of c begins another call.
+func (c *call) endsBefore(id, name, arguments string) bool {
+	if id != "" && c.ID != "" && id != c.ID {
+		return true
+	}
+	looksComplete := bytes.HasSuffix(c.streamed, []byte("}"))
+	noIDs := id == "" && c.ID == ""
+	return name != "" && looksComplete && (noIDs || strings.HasPrefix(arguments, "{"))
 }
 
 // readChatCall reads a call or a piece of one. Some backends give all calls the same index, or none.
@@ -271,17 +305,22 @@ func (s *reader) readChatCall(key string, piece value, legacy bool) {
 	name := function.get("name").text() + custom.get("name").text()
 	arguments := function.get("arguments").text() + custom.get("input").text()
 	c := s.byKey[key]
-	first := c == nil || !s.stream || id != "" && c.ID != "" && id != c.ID ||
-		name != "" && bytes.HasSuffix(c.streamed, []byte("}")) && (id == "" && c.ID == "" || strings.HasPrefix(arguments, "{"))
-	if s.stream && c != nil { // a client may join the calls at one index, and two free texts together are valid
-		s.expect(c.freeText && !first && !function.present() || !c.freeText && !custom.present(), "a custom tool call shares its index")
+	first := c == nil || !s.stream || c.endsBefore(id, name, arguments)
+
+	// A client may join the calls at one index, and two free texts together are valid.
+	if s.stream && c != nil {
+		continuesText := c.freeText && !first && !function.present()
+		bothFunctions := !c.freeText && !custom.present()
+		s.expect(continuesText || bothFunctions, "a custom tool call shares its index")
 	}
 	if first {
 		c = s.begin(piece, key)
 	}
 
 	piece.require(name == "" || c.Name == "" || name == c.Name, "a tool call has two names")
-	c.ID, c.Name, c.freeText = cmp.Or(c.ID, id), cmp.Or(c.Name, name), c.freeText || custom.present()
+	c.ID = cmp.Or(c.ID, id)
+	c.Name = cmp.Or(c.Name, name)
+	c.freeText = c.freeText || custom.present()
 	s.addPiece(c, function.get("arguments"))
 	s.addPiece(c, custom.get("input"))
 	s.textBytes += int64(len(arguments))
@@ -310,7 +349,8 @@ func (s *reader) readMessages(kind string, doc value) {
 		}
 
 		for block := range m.get("content").items() {
-			s.expect(!s.stream || i == 1 && kind == "message_start" && s.events == 0, "a block is in the wrong event")
+			opensStream := i == 1 && kind == "message_start" && s.events == 0
+			s.expect(!s.stream || opensStream, "a block is in the wrong event")
 			if c := s.readBlock(block); c != nil {
 				s.onDenial(c, block.raw, func() []byte { return marshal(c.block(c.reason())) })
 			}
@@ -318,24 +358,29 @@ func (s *reader) readMessages(kind string, doc value) {
 	}
 
 	s.ended = s.ended || kind == "message_stop"
+	s.readBlockEvent(kind, doc)
+}
+
+// readBlockEvent reads the start, a piece or the end of a streamed block of Messages.
+func (s *reader) readBlockEvent(kind string, doc value) {
 	index := doc.index()
 	if block := doc.get("content_block"); block.present() {
 		c := s.readBlock(block)
 		s.expect(kind == "content_block_start", "a block is in the wrong event")
-		doc.require(len(s.calls) == 0 || index == s.blocks-1, "its blocks are not numbered in order") // some clients go by the position
+		// Some clients go by the position of a block.
+		doc.require(len(s.calls) == 0 || index == s.blocks-1, "its blocks are not numbered in order")
 		if c != nil {
 			s.onDenialOfEvent(c, doc, func() []byte {
-				return append(namedEvent("content_block_start", object{"index": index, "content_block": c.block(object{})}),
-					namedEvent("content_block_delta", object{
-						"index": index,
-						"delta": object{"type": "input_json_delta", "partial_json": string(marshal(c.reason()))},
-					})...)
+				start := namedEvent("content_block_start", object{"index": index, "content_block": c.block(object{})})
+				delta := object{"type": "input_json_delta", "partial_json": string(marshal(c.reason()))}
+				return append(start, namedEvent("content_block_delta", object{"index": index, "delta": delta})...)
 			})
 		}
 	}
 
 	if c := s.byKey[fmt.Sprint(index)]; c != nil && kind == "content_block_delta" {
-		s.expect(doc.get("index").present() && doc.get("delta").get("type").text() == "input_json_delta", "a piece of a tool call has no index, or another type")
+		s.expect(doc.get("index").present() && doc.get("delta").get("type").text() == "input_json_delta",
+			"a piece of a tool call has no index, or another type")
 		s.addPiece(c, doc.get("delta").get("partial_json"))
 		s.onDenialOfEvent(c, doc, nothing)
 	} else if c != nil && kind == "content_block_stop" {
@@ -352,7 +397,8 @@ func (s *reader) readBlock(block value) *call {
 	}
 
 	c := s.begin(block, fmt.Sprint(s.blocks-1))
-	c.ID, c.Name = block.get("id").text(), block.get("name").text()
+	c.ID = block.get("id").text()
+	c.Name = block.get("name").text()
 	if input := block.get("input"); len(input.members) > 0 || !input.is('{') {
 		c.Arguments = []byte(input.text())
 	}
@@ -383,8 +429,9 @@ func (s *reader) readResponses(kind string, doc value) {
 
 	byID := s.byKey["item "+doc.get("item_id").text()]
 	byPosition := s.byKey[position]
-	if !strings.Contains(kind, "_call_") || strings.Contains(kind, "mcp_call") || strings.Contains(kind, "interpreter_call") {
-		return // it is text, or the provider runs the call
+	providerRuns := strings.Contains(kind, "mcp_call") || strings.Contains(kind, "interpreter_call")
+	if !strings.Contains(kind, "_call_") || providerRuns {
+		return
 	}
 
 	c := cmp.Or(byID, byPosition)
@@ -408,7 +455,8 @@ func (s *reader) readResponses(kind string, doc value) {
 		s.addPiece(c, doc.get("delta"))
 	} else {
 		s.expect(kind == family+".done", "a piece of a tool call has another type")
-		doc.require(doc.get("name").text() == "" || strings.HasSuffix("__"+c.Name, "__"+doc.get("name").text()), "a tool call has two names")
+		doc.require(doc.get("name").text() == "" || strings.HasSuffix("__"+c.Name, "__"+doc.get("name").text()),
+			"a tool call has two names")
 		c.setArguments([]byte(doc.get(member).text()))
 	}
 }
@@ -432,36 +480,46 @@ func (s *reader) readItem(event string, item value) *call {
 	itemID := item.get("id").text()
 	id = cmp.Or(id, itemID)
 	name, arguments := callOf(kind, item)
-	c := s.byKey["call "+id]
-	if c == nil {
-		c = s.begin(item, "call "+id)
-		c.ID, c.Name, c.kind, c.freeText = id, name, kind, kind == "custom_tool_call"
+	found := s.byKey["call "+id]
+	if found == nil {
+		found = s.begin(item, "call "+id)
+		found.ID = id
+		found.Name = name
+		found.kind = kind
+		found.freeText = kind == "custom_tool_call"
 	}
 
-	item.require(c.Name == name && c.kind == kind && s.byKey["in "+event+id] == nil, "two tool calls have one id")
-	s.byKey["in "+event+id], s.byKey["item "+id], s.byKey["item "+cmp.Or(itemID, id)] = c, c, c
+	sameCall := found.Name == name && found.kind == kind
+	item.require(sameCall && s.byKey["in "+event+id] == nil, "two tool calls have one id")
+	s.byKey["in "+event+id] = found
+	s.byKey["item "+id] = found
+	s.byKey["item "+cmp.Or(itemID, id)] = found
 	switch {
 	case event != "response.output_item.added":
-		c.setArguments(arguments)
-	case kind == "function_call" || c.freeText:
-		c.streamed = append(c.streamed, arguments...)
+		found.setArguments(arguments)
+	case kind == "function_call" || found.freeText:
+		found.streamed = append(found.streamed, arguments...)
 	default:
-		c.opening = arguments
+		found.opening = arguments
 	}
 
-	s.onDenial(c, item.raw, func() []byte {
-		with := c.function()
-		with["type"], with["id"], with["call_id"], with["status"] = "function_call", "fc_"+strings.TrimPrefix(cmp.Or(itemID, id), "fc_"), id, "completed"
+	s.onDenial(found, item.raw, func() []byte {
+		with := found.function()
+		with["type"] = "function_call"
+		with["id"] = "fc_" + strings.TrimPrefix(cmp.Or(itemID, id), "fc_")
+		with["call_id"] = id
+		with["status"] = "completed"
 		return marshal(with)
 	})
 
-	return c
+	return found
 }
 
 // callOf returns the tool and the arguments of an item. For OpenAI's own tools, it returns the form that the guard
 // knows from agent CLIs.
 func callOf(kind string, item value) (name string, arguments []byte) {
-	name, action := cmp.Or(item.get("name").text(), strings.TrimSuffix(kind, "_call")), item.get("action")
+	name = cmp.Or(item.get("name").text(), strings.TrimSuffix(kind, "_call"))
+	action := item.get("action")
 	if space := item.get("namespace").text(); strings.HasPrefix(space, "mcp__") {
 		name = strings.TrimSuffix(space, "__") + "__" + name
 	}
@@ -488,9 +546,18 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 	case "apply_patch_call":
 		o := item.get("operation")
 		item.require(!strings.ContainsAny(o.get("path").text(), "\r\n"), "the path of a patch has several lines")
-		verb := cmp.Or(map[string]string{"create_file": "Add", "delete_file": "Delete"}[o.get("type").text()], "Update")
-		return "apply_patch", marshal(object{"input": fmt.Sprintf("*** Begin Patch\n*** %s File: %s\n%s\n*** End Patch", verb, o.get("path").text(), o.get("diff").text())})
+		verb := "Update"
+		switch o.get("type").text() {
+		case "create_file":
+			verb = "Add"
+		case "delete_file":
+			verb = "Delete"
+		}
+		patch := fmt.Sprintf("*** Begin Patch\n*** %s File: %s\n%s\n*** End Patch",
+			verb, o.get("path").text(), o.get("diff").text())
+		return "apply_patch", marshal(object{"input": patch})
 	}
 
-	return strings.TrimSuffix(kind, "_call"), []byte(cmp.Or(action.text(), item.get("actions").text(), item.get("arguments").text()))
+	text := cmp.Or(action.text(), item.get("actions").text(), item.get("arguments").text())
+	return strings.TrimSuffix(kind, "_call"), []byte(text)
 }

@@ -153,11 +153,11 @@ func (r *Request) withoutCall(before, after []byte) (kept, rest []byte) {
 }
 
 // WriteText answers a request that [Request.CanHideDenials] with a text, or ends the stream that has begun with it.
-func WriteText(w http.ResponseWriter, r *Request, text string) {
-	answer := object{"id": DeniedTool, "model": r.Model}
+func WriteText(w http.ResponseWriter, req *Request, text string) {
+	answer := object{"id": DeniedTool, "model": req.Model}
 	var events []byte
 
-	if r.API == Chat {
+	if req.API == Chat {
 		message := object{"role": "assistant", "content": text}
 		answer["created"] = 0
 		answer["object"] = "chat.completion.chunk"
@@ -182,7 +182,7 @@ func WriteText(w http.ResponseWriter, r *Request, text string) {
 
 	kind := "application/json"
 	body := marshal(answer)
-	if r.Stream {
+	if req.Stream {
 		kind = eventStream
 		body = events
 	}

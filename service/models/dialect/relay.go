@@ -60,36 +60,36 @@ type Answer struct {
 // Otherwise the client has received an error event. The error never has text from the backend.
 func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) (Answer, error) {
 	kind, _, _ := strings.Cut(from.Header.Get("Content-Type"), ";")
-	x := &relay{
+	rel := &relay{
 		w: w, from: from, judge: judge, stopKeepAlive: func() {},
 		reader: reader{request: r, stream: kind == eventStream, passes: judge == nil, byKey: map[string]*call{}},
 	}
-	read := x.readWhole
-	if x.stream {
-		read = x.readStream
+	read := rel.readWhole
+	if rel.stream {
+		read = rel.readStream
 	}
 
 	err := read()
-	x.Complete = err == nil
-	if x.Complete {
-		x.decide()
+	rel.Complete = err == nil
+	if rel.Complete {
+		rel.decide()
 	}
 
-	x.stopKeepAlive()
+	rel.stopKeepAlive()
 	switch {
-	case x.withheld:
+	case rel.withheld:
 	case err == nil:
-		err = x.release()
-	case x.Started && x.Failure != nil: // agents recognize their backend's errors
-		_ = x.release() // the client may be gone
-	case x.Started:
-		x.held = [][]byte{errorEvent(r.API, "bizra: "+err.Error())}
-		_ = x.release() // the client may be gone
+		err = rel.release()
+	case rel.Started && rel.Failure != nil: // agents recognize their backend's errors
+		_ = rel.release() // the client may be gone
+	case rel.Started:
+		rel.held = [][]byte{errorEvent(r.API, "bizra: "+err.Error())}
+		_ = rel.release() // the client may be gone
 	}
 
-	x.flush()
-	x.estimate()
-	return x.Answer, err
+	rel.flush()
+	rel.estimate()
+	return rel.Answer, err
 }
 
 type relay struct {
@@ -152,38 +152,45 @@ func (x *relay) readStream() error {
 			return end
 		}
 
-		holding := x.holds()
-		x.held = append(x.held, event)
-		if len(x.held) > piecesMax {
-			return fmt.Errorf("the backend sent more than %d events that bizra must hold", piecesMax)
-		}
-		if end != nil { // clients drop an event that no empty line follows
-			x.closeCalls()
-		}
-		if err := x.readEvent(event); err != nil {
+		if err := x.passEvent(event, end != nil); err != nil {
 			return err
-		}
-		if x.FirstToken.IsZero() && (x.textBytes > 0 || len(x.calls) > 0) {
-			x.FirstToken = time.Now()
-		}
-
-		var err error
-		switch {
-		case x.holds() && !holding:
-			err = x.beginToHold()
-		case !x.holds() && !x.FirstToken.IsZero():
-			err = x.release()
 		}
 
 		switch {
-		case err != nil:
-			return err
 		case end != nil && !x.ended && x.finished < x.request.Choices:
 			return brokenError{io.ErrUnexpectedEOF}
 		case errors.Is(end, io.EOF):
 			return nil
 		}
 	}
+}
+
+// passEvent reads an event, and holds it or sends it to the client. atEOF says that the stream ended within it.
+func (x *relay) passEvent(event []byte, atEOF bool) error {
+	holding := x.holds()
+	x.held = append(x.held, event)
+	if len(x.held) > piecesMax {
+		return fmt.Errorf("the backend sent more than %d events that bizra must hold", piecesMax)
+	}
+
+	// Clients drop an event that no empty line follows.
+	if atEOF {
+		x.closeCalls()
+	}
+	if err := x.readEvent(event); err != nil {
+		return err
+	}
+	if x.FirstToken.IsZero() && (x.textBytes > 0 || len(x.calls) > 0) {
+		x.FirstToken = time.Now()
+	}
+
+	switch {
+	case x.holds() && !holding:
+		return x.beginToHold()
+	case !x.holds() && !x.FirstToken.IsZero():
+		return x.release()
+	}
+	return nil
 }
 
 // nextEvent returns the lines up to an empty one, with their ends.
@@ -207,7 +214,9 @@ func (x *relay) readEvent(event []byte) error {
 		line = bytes.TrimSuffix(line, []byte("\r"))
 		field, content, _ := bytes.Cut(line, []byte(":"))
 		switch field := string(field); {
-		case bytes.IndexByte(line, '\r') >= 0, field == "data" && data != nil, field != "data" && bytes.ContainsAny(line, "\v\f\x1c\x1d\x1e\u0085\u2028\u2029"),
+		case bytes.IndexByte(line, '\r') >= 0,
+			field == "data" && data != nil,
+			field != "data" && bytes.ContainsAny(line, "\v\f\x1c\x1d\x1e\u0085\u2028\u2029"),
 			!slices.Contains([]string{"", "data", "event", "id", "retry"}, field):
 			return errors.New("the backend's stream has a line that bizra cannot read")
 		case field == "data":
@@ -320,7 +329,11 @@ func (x *relay) decide() {
 	if x.withheld || !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial != "" }) {
 		return
 	}
+	x.replaceDenied()
+}
 
+// replaceDenied applies the edits of the denied calls to the held events.
+func (x *relay) replaceDenied() {
 	name := x.request.deniedTool()
 	for _, c := range x.calls {
 		c.deniedTool = name
@@ -378,7 +391,10 @@ func (x *relay) estimate() {
 	const bytesPerToken = 4
 	r := x.request
 	input := x.Input + x.Cached
-	x.PromptCut = x.PromptCut || input > 0 && input < r.InputMax/4 && input < r.words() // counting takes time, and is rarely needed
+	// Counting the words takes time, and is rarely needed.
+	if !x.PromptCut && input > 0 && input < r.InputMax/4 {
+		x.PromptCut = input < r.words()
+	}
 	if x.Failure != nil && x.textBytes == 0 {
 		return
 	}
@@ -402,7 +418,15 @@ func WriteError(w http.ResponseWriter, api API, status int, message string) {
 type object = map[string]any
 
 func errorBody(api API, status int, message string) object {
-	kind := map[int]string{401: "authentication_error", 402: "billing_error", 403: "permission_error", 404: "not_found_error", 413: "request_too_large", 429: "rate_limit_error"}[status]
+	kinds := map[int]string{
+		http.StatusUnauthorized:          "authentication_error",
+		http.StatusPaymentRequired:       "billing_error",
+		http.StatusForbidden:             "permission_error",
+		http.StatusNotFound:              "not_found_error",
+		http.StatusRequestEntityTooLarge: "request_too_large",
+		http.StatusTooManyRequests:       "rate_limit_error",
+	}
+	kind := kinds[status]
 	if status >= http.StatusInternalServerError {
 		kind = "api_error"
 	} else if kind == "" {
@@ -420,7 +444,8 @@ func errorEvent(api API, message string) []byte {
 		return fmt.Appendf(nil, "data: %s\n\n", marshal(body))
 	}
 	if api == Responses {
-		body["code"], body["message"] = "server_error", message
+		body["code"] = "server_error"
+		body["message"] = message
 	}
 	return namedEvent("error", body)
 }

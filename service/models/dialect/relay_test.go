@@ -254,7 +254,7 @@ func TestABrokenStreamReleasesNoCall(t *testing.T) {
 			got := relayFrom(t, api, true, io.MultiReader(strings.NewReader(in), iotest.ErrReader(end)))
 			if got.err == nil || got.Complete || got.judged != nil || !got.Estimated || strings.Contains(got.out, "Bash") || strings.Contains(got.out+got.err.Error(), "SECRET") ||
 				!strings.Contains(got.out, `"error":{`) {
-				t.Errorf("%s: %+v", api, got)
+				t.Errorf("relay of a broken %s stream = %+v, want an error event without call or secret", api, got)
 			}
 		}
 	}
@@ -295,7 +295,7 @@ func TestTextPassesAtOnceAndUnchanged(t *testing.T) {
 
 			_ = backend.CloseWithError(errors.New("the client has hung up"))
 			if got := <-done; got.err != nil || got.Usage != (Usage{40, 60, 7}) || w.Header().Get("X-Request-Id") != "7" {
-				t.Errorf("%s: %+v, %v", api, got, w.Header())
+				t.Errorf("relay of %s = %+v with headers %v, want the backend's usage and id", api, got, w.Header())
 			}
 		})
 	}

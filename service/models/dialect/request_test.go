@@ -13,7 +13,7 @@ func mustRead(t testing.TB, api API, body string) *Request {
 	t.Helper()
 	r, err := Read(api, []byte(body))
 	if err != nil {
-		t.Fatalf("%.200s: %v", body, err)
+		t.Fatalf("read the request %.200s: %v", body, err)
 	}
 	return r
 }

@@ -30,13 +30,14 @@ type Result struct {
 	Reason string `json:"reason"`
 }
 
-// Audit checks a receipt at some random positions. c may be nil. progress is called before each position. An error says
-// nothing about the provider: the receipt is not signed, or the auditor cannot do its part. A receipt without tokens
-// needs no Server.
+// Audit checks a receipt at some random positions. calibration may be nil. progress is called before each position.
+//
+// An error says nothing about the provider: the receipt is not signed, or the auditor cannot do its part. A receipt
+// without tokens needs no Server.
 func (s *Server) Audit(
-	ctx context.Context, text []byte, positions int, c *Calibration, progress func(done, all int),
+	ctx context.Context, text []byte, positions int, calibration *Calibration, progress func(done, all int),
 ) (Result, error) {
-	r, err := Parse(text)
+	receipt, err := Parse(text)
 	if err != nil {
 		return Result{}, err
 	}
@@ -44,9 +45,9 @@ func (s *Server) Audit(
 	got := Result{
 		Audit: wire.Audit{
 			Receipt:  Digest(text),
-			Provider: r.Provider,
-			Model:    format.Clip(r.Model, 256),
-			Weights:  format.Clip(r.Weights, 80),
+			Provider: receipt.Provider,
+			Model:    format.Clip(receipt.Model, 256),
+			Weights:  format.Clip(receipt.Weights, 80),
 		},
 	}
 
@@ -55,50 +56,53 @@ func (s *Server) Audit(
 		got.Reason = reason
 		return got, nil
 	}
-	if _, _, refusal := r.plan(); refusal != nil {
+	if _, _, refusal := receipt.plan(); refusal != nil {
 		return verdict(NotAuditable, refusal.Error())
 	}
-	if r.Weights == "" || !slices.ContainsFunc(r.Tokens, Token.reported) {
-		return verdict(NotAuditable, "the request allows an audit, but the provider left out its weights or its log-probabilities")
+	if receipt.Weights == "" || !slices.ContainsFunc(receipt.Tokens, Token.reported) {
+		return verdict(NotAuditable, "the request allows an audit, "+
+			"but the provider left out its weights or its log-probabilities")
 	}
-	if r.Weights != s.Weights {
-		return got, fmt.Errorf("the receipt names the weights %.80q, and the auditor has %q: run llama.cpp with the same file", r.Weights, s.Weights)
+	if receipt.Weights != s.Weights {
+		return got, fmt.Errorf("the receipt names the weights %.80q, and the auditor has %q: "+
+			"run llama.cpp with the same file", receipt.Weights, s.Weights)
 	}
 
-	switch prompt, err := s.prompt(ctx, r.Request); {
+	switch prompt, err := s.prompt(ctx, receipt.Request); {
 	case err != nil:
 		return got, err
-	case !slices.Equal(prompt, r.Prompt) && s.dated:
-		return verdict(NotAuditable, "the prompt differs, but the model's template contains the date: audit on the day of the answer")
-	case !slices.Equal(prompt, r.Prompt):
+	case !slices.Equal(prompt, receipt.Prompt) && s.dated:
+		return verdict(NotAuditable, "the prompt differs, but the model's template contains the date: "+
+			"audit on the day of the answer")
+	case !slices.Equal(prompt, receipt.Prompt):
 		return verdict(Differs, "the prompt's tokens do not follow from the request")
 	}
 
-	if fault, err := s.contradiction(ctx, r); err != nil {
+	if fault, err := s.contradiction(ctx, receipt); err != nil {
 		return got, err
 	} else if fault != "" {
 		return verdict(Differs, fault)
 	}
 
-	got.Positions = r.choose(positions)
-	differences, err := s.compare(ctx, r, got.Positions, progress)
+	got.Positions = receipt.choose(positions)
+	differences, err := s.compare(ctx, receipt, got.Positions, progress)
 	if err != nil {
 		return got, err
 	}
 
 	got.Difference = mean(differences)
-	if r.Ended {
-		if top, err := s.predict(ctx, r.prefix(len(r.Tokens)), true); err != nil {
+	if receipt.Ended {
+		if top, err := s.predict(ctx, receipt.prefix(len(receipt.Tokens)), true); err != nil {
 			return got, err
 		} else if !slices.ContainsFunc(top, func(e entry) bool { return len(e.Bytes) == 0 }) {
 			return verdict(Differs, "the model would not have ended the answer there")
 		}
 	}
 
-	if got.Difference > 0 && c != nil {
-		got.Threshold = c.Threshold(len(differences))
+	if got.Difference > 0 && calibration != nil {
+		got.Threshold = calibration.Threshold(len(differences))
 	}
-	return verdict(got.judge(r, s.Setup, slices.Max(differences)))
+	return verdict(got.judge(receipt, s.Setup, slices.Max(differences)))
 }
 
 // judge decides by the numbers. The set-up that the provider claims changes only the explanation, so a false claim
@@ -115,7 +119,8 @@ func (got Result) judge(r *Receipt, setup string, worst float64) (verdict, reaso
 		return Differs, "the log-probabilities are not those of these weights and this prompt"
 	case r.Setup == setup:
 		verdict = Tolerated
-		reason = "the set-ups look equal, but the results are not: llama.cpp runs without -t 1 -ub 16 -np 1, or the prompt was changed"
+		reason = "the set-ups look equal, but the results are not: " +
+			"llama.cpp runs without -t 1 -ub 16 -np 1, or the prompt was changed"
 	default:
 		verdict = Tolerated
 		reason = "the provider claims another set-up, so a small change of the prompt would go unseen"
@@ -145,7 +150,8 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 		return "the seed or the sampling does not follow from the request", nil
 	}
 
-	ids, draw := r.prefix(len(r.Tokens))[len(r.Prompt):], draws(r.Sampling.Seed)
+	ids := r.prefix(len(r.Tokens))[len(r.Prompt):]
+	draw := draws(r.Sampling.Seed)
 	const loose = " \n\ufffd" // llama.cpp may trim an answer, and a limit may cut its last character
 	whole, err := s.spell(ctx, ids)
 	if err != nil {
@@ -156,13 +162,20 @@ func (s *Server) contradiction(ctx context.Context, r *Receipt) (string, error) 
 		return "the tokens do not spell the answer", nil
 	}
 
-	broken := strings.Contains(whole, "\ufffd") // bytes that never become a character could steer the model and the draws, unchecked
+	// Bytes that never become a character could steer the model and the draws, unchecked.
+	broken := strings.Contains(whole, "\ufffd")
 	for i, t := range r.Tokens {
-		if u := draw(); t.reported() {
+		u := draw()
+		if t.reported() {
 			if !r.Sampling.allows(t, u) {
 				return fmt.Sprintf("token %d does not follow from the log-probabilities and the seed", i+1), nil
 			}
-		} else if text, err := s.spell(ctx, ids[max(i-3, 0):i+1]); err != nil || broken || !strings.HasSuffix(text, "\ufffd") {
+			continue
+		}
+
+		// llama.cpp leaves out only a token that ends inside a character.
+		text, err := s.spell(ctx, ids[max(i-3, 0):i+1])
+		if err != nil || broken || !strings.HasSuffix(text, "\ufffd") {
 			return fmt.Sprintf("token %d has no log-probabilities", i+1), err
 		}
 	}
@@ -176,8 +189,9 @@ func (s Sampling) allows(t Token, u float64) bool {
 	at := slices.IndexFunc(t.Top[:], func(c Candidate) bool { return c.ID == t.ID })
 	var before, through, all float64
 	for i, c := range t.Top {
-		// The negation also refuses NaN.
-		if !(c.Logprob <= t.Top[max(i-1, 0)].Logprob) || slices.ContainsFunc(t.Top[:i], func(d Candidate) bool { return d.ID == c.ID }) {
+		descending := c.Logprob <= t.Top[max(i-1, 0)].Logprob // false for NaN
+		repeated := slices.ContainsFunc(t.Top[:i], func(d Candidate) bool { return d.ID == c.ID })
+		if !descending || repeated {
 			return false
 		}
 		weight := math.Exp(float64(c.Logprob-t.Top[0].Logprob) / s.Temperature)
@@ -191,7 +205,8 @@ func (s Sampling) allows(t Token, u float64) bool {
 	if at < 0 || s.Temperature == 0 {
 		return at >= 0 && t.Top[at].Logprob == t.Top[0].Logprob
 	}
-	return s.Filtered || before/all-rounding <= u && u <= through/all+rounding
+	drawn := before/all-rounding <= u && u <= through/all+rounding
+	return s.Filtered || drawn
 }
 
 // draws returns llama.cpp's random numbers: std::uniform_real_distribution<double> over std::mt19937.
@@ -239,7 +254,9 @@ func (s *Server) compare(
 		for rank, c := range r.Tokens[at].Top {
 			difference := differenceMax
 			if i := slices.IndexFunc(top, func(e entry) bool { return e.ID == c.ID }); i >= 0 {
-				difference = max(math.Abs(float64(c.Logprob-top[i].Logprob)), math.Abs(float64(c.Logprob-top[rank].Logprob)))
+				byToken := math.Abs(float64(c.Logprob - top[i].Logprob))
+				byRank := math.Abs(float64(c.Logprob - top[rank].Logprob))
+				difference = max(byToken, byRank)
 			}
 			sum += min(difference, differenceMax)
 			if c.ID == r.Tokens[at].ID && difference >= differenceMax {

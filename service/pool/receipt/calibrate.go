@@ -12,9 +12,10 @@ import (
 	"strings"
 )
 
-const calibrationPrompts = `Explain how a hash table works.|Write a Python function that merges two sorted lists.|Why is the sky blue?|` +
-	`Write a short story about a lighthouse.|What are the causes of inflation?|Describe how to bake bread.|Compare TCP and UDP.|` +
-	`Write an email to a landlord.|Plan three days in Lisbon.|Write a poem about rain.|What is 120 km in 90 minutes?|Erkläre die Schachregeln.`
+const calibrationPrompts = `Explain how a hash table works.|Write a Python function that merges two sorted lists.|` +
+	`Why is the sky blue?|Write a short story about a lighthouse.|What are the causes of inflation?|` +
+	`Describe how to bake bread.|Compare TCP and UDP.|Write an email to a landlord.|Plan three days in Lisbon.|` +
+	`Write a poem about rain.|What is 120 km in 90 minutes?|Erkläre die Schachregeln.`
 
 // Calibration says how much two honest set-ups differ at one position, for one file of weights.
 type Calibration struct {
@@ -73,7 +74,8 @@ func (s *Server) Calibrate(
 	}
 
 	if len(all) == 0 || slices.Contains(all, 0) {
-		return nil, errors.New("the two servers gave equal results, or none: run the second on another processor, or with -fa off")
+		return nil, errors.New("the two servers gave equal results, or none: " +
+			"run the second on another processor, or with -fa off")
 	}
 
 	c := &Calibration{Mean: mean(all), Positions: len(all)}

@@ -46,7 +46,7 @@ func (e entry) token() Token {
 // Open asks a llama-server about itself, and lets it compute 40 tokens to find its set-up. It fails for any other kind
 // of server.
 func Open(ctx context.Context, client *http.Client, url, weights string) (*Server, error) {
-	s := &Server{
+	server := &Server{
 		URL:     strings.TrimSuffix(strings.TrimSuffix(url, "/"), "/v1"),
 		Client:  cmp.Or(client, http.DefaultClient),
 		Weights: weights,
@@ -56,7 +56,7 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 		Build    string `json:"build_info"`
 		Template string `json:"chat_template"`
 	}
-	if err := s.call(ctx, "/props", nil, &props); err != nil {
+	if err := server.call(ctx, "/props", nil, &props); err != nil {
 		return nil, fmt.Errorf("audits need llama.cpp: %w", err)
 	}
 
@@ -65,14 +65,15 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 		probe[i] = int32(300 + i)
 	}
 
-	top, err := s.predict(ctx, probe, false)
+	top, err := server.predict(ctx, probe, false)
 	if err != nil {
 		return nil, err
 	}
 
 	results := Digest(fmt.Append(nil, entry{Top: top}.token()))
-	s.Setup, s.dated = props.Build+"/"+results[len(results)-12:], strings.Contains(props.Template, "strftime_now")
-	return s, nil
+	server.Setup = props.Build + "/" + results[len(results)-12:]
+	server.dated = strings.Contains(props.Template, "strftime_now")
+	return server, nil
 }
 
 // Caches reports whether the server reuses an earlier prompt by default. It does unless it runs with --no-cache-prompt.
@@ -117,7 +118,8 @@ func Find(ctx context.Context, backends *models.Registry, backend, weights strin
 		}
 	}
 
-	return nil, cmp.Or(err, fmt.Errorf("an audit needs the weights %.80s, but %s: run `llama-server -t 1 -ub 16 -np 1 -m /FULL/PATH.gguf`",
+	return nil, cmp.Or(err, fmt.Errorf("an audit needs the weights %.80s, but %s: "+
+		"run `llama-server -t 1 -ub 16 -np 1 -m /FULL/PATH.gguf`",
 		cmp.Or(weights, "of the model"), found))
 }
 
@@ -134,7 +136,8 @@ func (s *Server) call(ctx context.Context, path string, request, reply any) erro
 		return err
 	}
 
-	r.Header["Idempotency-Key"] = nil // llama-server closes a connection after a stream without notice; this lets net/http try another
+	// llama-server closes a connection after a stream without notice. This lets net/http try another.
+	r.Header["Idempotency-Key"] = nil
 	response, err := s.Client.Do(r)
 	if err != nil {
 		return err
@@ -181,7 +184,8 @@ func (s *Server) prompt(ctx context.Context, request string) ([]int32, error) {
 	if err := s.call(ctx, "/apply-template", json.RawMessage(request), &reply); err != nil {
 		return nil, err
 	}
-	err := s.call(ctx, "/tokenize", map[string]any{"content": reply.Prompt, "add_special": true, "parse_special": true}, &reply)
+	tokenize := map[string]any{"content": reply.Prompt, "add_special": true, "parse_special": true}
+	err := s.call(ctx, "/tokenize", tokenize, &reply)
 	return reply.Tokens, err
 }
 
@@ -230,25 +234,30 @@ func readAnswer(body []byte) (a answer) {
 		choices, _ := chunk["choices"].([]any)
 		for _, c := range choices {
 			choice, _ := c.(map[string]any)
-			message, _ := choice[member].(map[string]any)
-			for name, value := range message {
-				if content, isText := value.(string); isText && name == "content" && choice["index"] == 0.0 {
-					text.WriteString(content)
-				} else if value != nil && name != "role" {
-					a.other = true
-				}
-			}
-
-			var logprobs struct{ Content []entry }
-			if reported, _ := json.Marshal(choice["logprobs"]); json.Unmarshal(reported, &logprobs) == nil {
-				a.entries = append(a.entries, logprobs.Content...)
-			}
-
-			a.ended = a.ended || choice["finish_reason"] == "stop"
+			a.readChoice(choice, member, &text)
 			a.other = a.other || len(choices) > 1
 		}
 	}
 
 	a.text = text.String()
 	return a
+}
+
+// readChoice adds a choice to the answer, and its content to text. field names the message within the choice.
+func (a *answer) readChoice(choice map[string]any, field string, text *strings.Builder) {
+	message, _ := choice[field].(map[string]any)
+	for name, value := range message {
+		if content, isText := value.(string); isText && name == "content" && choice["index"] == 0.0 {
+			text.WriteString(content)
+		} else if value != nil && name != "role" {
+			a.other = true
+		}
+	}
+
+	var logprobs struct{ Content []entry }
+	if reported, _ := json.Marshal(choice["logprobs"]); json.Unmarshal(reported, &logprobs) == nil {
+		a.entries = append(a.entries, logprobs.Content...)
+	}
+
+	a.ended = a.ended || choice["finish_reason"] == "stop"
 }

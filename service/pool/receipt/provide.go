@@ -22,8 +22,8 @@ const (
 	// auditable lists the members that an auditable request may have. With others, such as tools, stop or
 	// response_format, llama.cpp leaves tokens out of its report, or chooses them in ways that an audit does not
 	// repeat.
-	auditable = "model messages stream stream_options max_tokens max_completion_tokens seed temperature top_p top_k min_p " +
-		"logprobs top_logprobs user metadata store"
+	auditable = "model messages stream stream_options max_tokens max_completion_tokens seed temperature top_p " +
+		"top_k min_p logprobs top_logprobs user metadata store"
 )
 
 // plan returns the sampling for the receipt's request, and the request for llama.cpp. Its error says why the request
@@ -37,7 +37,9 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 	body := map[string]any{}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		value := string(members[name])
-		if value == "null" || value == "[]" || name == "n" && value == "1" || strings.HasSuffix(name, "_penalty") && value == "0" {
+		oneChoice := name == "n" && value == "1"
+		noPenalty := strings.HasSuffix(name, "_penalty") && value == "0"
+		if value == "null" || value == "[]" || oneChoice || noPenalty {
 			continue
 		}
 		if !slices.Contains(strings.Fields(auditable), name) {
@@ -115,29 +117,29 @@ func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 
 // Finish adds the answer to a prepared receipt, which the caller then signs. sent is the body that the consumer got,
 // streamed or not, whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
-func (s *Server) Finish(ctx context.Context, r *Receipt, sent []byte) (err error) {
-	r.Answer = Digest(sent)
+func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err error) {
+	receipt.Answer = Digest(sent)
 	a := readAnswer(sent)
 	if s == nil || len(a.entries) == 0 || a.other {
 		return nil
 	}
-	if _, _, refusal := r.plan(); refusal != nil {
+	if _, _, refusal := receipt.plan(); refusal != nil {
 		return nil //nolint:nilerr // such a request gets a receipt without tokens
 	}
 
-	prompt, err := s.prompt(ctx, r.Request)
+	prompt, err := s.prompt(ctx, receipt.Request)
 	if err != nil {
 		return err
 	}
 
-	tokens, err := s.align(ctx, r.Sampling, prompt, a)
+	tokens, err := s.align(ctx, receipt.Sampling, prompt, a)
 	if err != nil {
 		return err
 	}
 
 	// An honest provider does not sign a contradiction, which a llama.cpp that samples or reports in another way would
 	// cause.
-	full := *r
+	full := *receipt
 	full.Text = a.text
 	full.Ended = a.ended
 	full.Prompt = prompt
@@ -146,7 +148,7 @@ func (s *Server) Finish(ctx context.Context, r *Receipt, sent []byte) (err error
 		return cmp.Or(err, errors.New(fault))
 	}
 
-	*r = full
+	*receipt = full
 	return nil
 }
 
@@ -154,15 +156,18 @@ func (s *Server) Finish(ctx context.Context, r *Receipt, sent []byte) (err error
 // align asks the model again. Of the tokens that fit such a gap, it takes the one that the seed chooses, or else the
 // likeliest.
 func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a answer) (tokens []Token, err error) {
-	prefix, rest, draw := slices.Clone(prompt), a.text, draws(sampling.Seed)
-	for _, e := range a.entries {
+	prefix := slices.Clone(prompt)
+	rest := a.text
+	draw := draws(sampling.Seed)
+	for _, reported := range a.entries {
 		// An entry has all bytes that were sent with it. The token's own bytes are in its list.
-		own := slices.IndexFunc(e.Top, func(c entry) bool { return c.ID == e.ID })
-		if own < 0 || len(e.Bytes) == 0 && rest == "" {
+		own := slices.IndexFunc(reported.Top, func(c entry) bool { return c.ID == reported.ID })
+		endsAnswer := len(reported.Bytes) == 0 && rest == ""
+		if own < 0 || endsAnswer {
 			break // at the token that ends the answer, or at one that Finish will miss
 		}
 
-		for gap := e.Bytes[:max(len(e.Bytes)-len(e.Top[own].Bytes), 0)]; len(gap) > 0; {
+		for gap := reported.Bytes[:max(len(reported.Bytes)-len(reported.Top[own].Bytes), 0)]; len(gap) > 0; {
 			top, err := s.predict(ctx, prefix, true)
 			if err != nil {
 				return nil, err
@@ -176,16 +181,17 @@ func (s *Server) align(ctx context.Context, sampling Sampling, prompt []int32, a
 			}
 
 			u := draw()
-			c := fitting[max(slices.IndexFunc(fitting, func(c entry) bool { return sampling.allows(entry{ID: c.ID, Top: top}.token(), u) }), 0)]
+			drawn := func(c entry) bool { return sampling.allows(entry{ID: c.ID, Top: top}.token(), u) }
+			c := fitting[max(slices.IndexFunc(fitting, drawn), 0)]
 			tokens = append(tokens, Token{ID: c.ID})
 			prefix = append(prefix, c.ID)
 			gap = gap[len(c.Bytes):]
 		}
 
 		draw()
-		tokens = append(tokens, e.token())
-		prefix = append(prefix, e.ID)
-		rest = rest[min(len(e.Bytes), len(rest)):]
+		tokens = append(tokens, reported.token())
+		prefix = append(prefix, reported.ID)
+		rest = rest[min(len(reported.Bytes), len(rest)):]
 	}
 
 	return tokens, nil

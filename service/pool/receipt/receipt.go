@@ -32,8 +32,9 @@ const (
 	// prompt, and 120 for each token of the answer. So a receipt can be larger than one text beside a proof.
 	BytesMax = 4 << 20
 
-	domain     = "bizra-inference-receipt-v1:"
-	candidates = 10 // a receipt lists this many of the likeliest tokens at each position, and the provider samples among them
+	domain = "bizra-inference-receipt-v1:"
+	// A receipt lists this many of the likeliest tokens at each position, and the provider samples among them.
+	candidates = 10
 )
 
 // A record has one of these in place of a digest, if the provider sent no receipt, or one that is not for the call.
@@ -70,7 +71,8 @@ type Receipt struct {
 type Sampling struct {
 	Seed        uint32  `json:"seed"`
 	Temperature float64 `json:"temperature"`
-	Filtered    bool    `json:"filtered,omitempty"` // the request has top_p, top_k or min_p, and an audit cannot repeat the draws
+	// Filtered says that the request has top_p, top_k or min_p, so an audit cannot repeat the draws.
+	Filtered bool `json:"filtered,omitempty"`
 }
 
 // Token is one token of an answer. Top is zero if the token ends inside a character, because llama.cpp then reports
@@ -156,7 +158,10 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 	if r.Call != call || r.Path != path || r.Request != string(request) {
 		return errors.New("the receipt is for another request")
 	}
-	if got := readAnswer(answer); r.Answer != Digest(answer) || len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended) {
+
+	got := readAnswer(answer)
+	textDiffers := len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended)
+	if r.Answer != Digest(answer) || textDiffers {
 		return errors.New("the receipt is for another answer")
 	}
 	return nil
@@ -183,7 +188,8 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *client
 	}
 
 	if call.AnswerDigest == "" {
-		return nil, errors.New("the region does not have the proof of this answer yet: try again, or see `bizra status`")
+		return nil, errors.New("the region does not have the proof of this answer yet: " +
+			"try again, or see `bizra status`")
 	}
 
 	texts, err := region.Texts(ctx, call.AnswerDigest, token)
