@@ -45,7 +45,7 @@ func TestNoProcessSurvivesTheClient(t *testing.T) {
 			defer log.Close()
 
 			proxy := exec.CommandContext(t.Context(), self, "-test.run=^TestNoProcessSurvivesTheClient$")
-			proxy.Env, proxy.Stderr = []string{"PATH=/usr/bin:/bin", "MCP_TEST_SERVER=" + script}, held
+			proxy.Env, proxy.Stderr = []string{"PATH=/usr/bin:/bin", "BIZRA_E2E=1", "MCP_TEST_SERVER=" + script}, held
 			in, err := proxy.StdinPipe()
 			noError(t, err)
 			noError(t, proxy.Start())
