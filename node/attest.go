@@ -30,7 +30,7 @@ import (
 // for certificates.
 func (n *Node) startAttest(r *region.Region) error {
 	own := n.home.Identity.Region
-	d, err := drive.New(drive.Config{
+	driver, err := drive.New(drive.Config{
 		Attest: attest.Config{
 			Region:       own,
 			Document:     n.Document(),
@@ -59,10 +59,10 @@ func (n *Node) startAttest(r *region.Region) error {
 		return err
 	}
 
-	n.attest.Store(d)
+	n.attest.Store(driver)
 	if s := n.seals.Load(); s != nil {
 		if number, ok := s.Agreed(); ok {
-			d.Agreed(number)
+			driver.Agreed(number)
 		}
 	}
 
@@ -239,10 +239,10 @@ func (n *Node) startGossip() (err error) {
 	}
 
 	n.closers.Add(n.router.Close)
-	r := n.router
-	n.certificates.Handle(r, n.openStatement, n.attestationReceived)
+	router := n.router
+	n.certificates.Handle(router, n.openStatement, n.attestationReceived)
 	n.patterns = patterns.New(patterns.Config{
-		Gossip:    r,
+		Gossip:    router,
 		Validate:  patterns.Registered(n.Document, n.readLedger),
 		State:     n.state,
 		Leading:   n.leads,
@@ -263,7 +263,7 @@ func (n *Node) startGossip() (err error) {
 		Regions:      len(doc.Regions),
 		Host:         n.host,
 		Access:       n.access,
-		Gossip:       r,
+		Gossip:       router,
 		Name:         n.Name(),
 		Version:      n.cfg.Version,
 		Entries:      func() uint64 { return uint64(n.feed.Size()) },
@@ -278,7 +278,7 @@ func (n *Node) startGossip() (err error) {
 	}
 
 	n.closers.Add(n.liveness.Close)
-	r.Start()
+	router.Start()
 	n.liveness.Start()
 	n.patterns.Start()
 	n.closers.Add(n.patterns.Close)

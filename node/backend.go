@@ -85,9 +85,11 @@ func apiError(err error) error {
 			Reason: "the proof may have been committed: send the same envelope again to find out, which is safe",
 			Err:    err,
 		}
-	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotBootstrapped),
-		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
-		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, voters.ErrRemoved), errors.Is(err, read.ErrLedgerDiffers):
+	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader),
+		errors.Is(err, region.ErrNotBootstrapped), errors.Is(err, region.ErrClockOff),
+		errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
+		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
+		errors.Is(err, read.ErrLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
@@ -149,7 +151,10 @@ func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.Lines(bo
 func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
 	s, err := b.n.relay.Status(ctx)
 	if err != nil {
-		return nil, &api.Unavailable{Reason: "this node does not know yet whether its region has a parent, because no voter has answered", Err: err}
+		return nil, &api.Unavailable{
+			Reason: "this node does not know yet whether its region has a parent, because no voter has answered",
+			Err:    err,
+		}
 	}
 	return s, nil
 }

@@ -45,11 +45,13 @@ type Config struct {
 	Listen   []string // multiaddrs; without any, the node only dials out
 	Announce []string // addresses that other nodes get instead of the listen addresses
 	PortMap  bool
-	HTTP     string      // host:port, or unix:///path for a socket that only this user can open; "" disables the HTTP API
-	TLS      *tls.Config // for the HTTP API; nil for plain HTTP
-	Join     []string    // multiaddrs with /p2p/ID of nodes of the federation
-	Pin      *[32]byte   // required digest of the federation document
-	Version  string      // program version
+
+	// HTTP is host:port, or unix:///path for a socket that only this user can open; "" disables the HTTP API.
+	HTTP    string
+	TLS     *tls.Config // for the HTTP API; nil for plain HTTP
+	Join    []string    // multiaddrs with /p2p/ID of nodes of the federation
+	Pin     *[32]byte   // required digest of the federation document
+	Version string      // program version
 
 	// OpenMembership is the key of an operator of the region. With it, the node invites every node of this machine that
 	// asks. A member reads every entry, so this is only for trying things out, and the node must be
@@ -103,7 +105,8 @@ func (c Config) withDefaults() Config {
 // OnLoopback reports whether the node listens only on loopback, and tells nobody of another address.
 func (c Config) OnLoopback() bool {
 	name, _, _ := net.SplitHostPort(c.HTTP)
-	local := c.HTTP == "" || c.HTTP == HTTPInMemory || strings.HasPrefix(c.HTTP, "unix://") || name == "localhost" || net.ParseIP(name).IsLoopback()
+	offNetwork := c.HTTP == "" || c.HTTP == HTTPInMemory || strings.HasPrefix(c.HTTP, "unix://")
+	local := offNetwork || name == "localhost" || net.ParseIP(name).IsLoopback()
 	return local && !c.PortMap && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
 }
 
@@ -115,7 +118,9 @@ func (c Config) validate() error {
 		return errors.New("node: Home is missing")
 	}
 	if files := filelimit.Limit(); files < filelimit.Min {
-		return fmt.Errorf("this process may have only %d files open and a node needs %d: raise the limit with `ulimit -n 4096`, or LimitNOFILE=4096 in its systemd unit", files, filelimit.Min)
+		return fmt.Errorf("this process may have only %d files open and a node needs %d: "+
+			"raise the limit with `ulimit -n 4096`, or LimitNOFILE=4096 in its systemd unit",
+			files, filelimit.Min)
 	}
 	return nil
 }

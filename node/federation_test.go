@@ -48,7 +48,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Helper()
 		out, err := backend{a}.Submit(t.Context(), [][]byte{proof.Canonical()})
 		if err != nil || out[0].Err != nil {
-			t.Fatalf("%+v, %v", out, err)
+			t.Fatalf("submit: got %+v, %v, want no error", out, err)
 		}
 		return out[0].Receipt
 	}
@@ -71,7 +71,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		return s.Attestation.Attested >= size && len(s.Regions) == 1 && s.Regions[0].Attested > 0 && s.Regions[0].Connected == 1
 	})
 	if at := s.Attestation; at.Needed != 1 || at.Time == 0 || at.Evidence || len(at.Missing) != 0 || s.Local == nil || s.Local.Local || s.Local.Since == "" {
-		t.Errorf("%+v, %+v", at, s.Local)
+		t.Errorf("status: got %+v, %+v; want a certificate, one vote needed, none missing, and not local", at, s.Local)
 	}
 	if got := submit().Finality; got != client.FinalityAttested {
 		t.Errorf("given again: %s", got)
@@ -81,17 +81,17 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		return len(s.Regions) == 1 && s.Regions[0].Attested >= size
 	})
 	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
-		t.Errorf("%+v", r)
+		t.Errorf("status of the other region: got %+v, want a, with votes for all entries and no faults", r)
 	}
 
 	o, err := backend{a}.Outlook(t.Context())
 	if err != nil || len(o.Attested) != 2 || o.Attested[0].Region != "a" || o.Attested[0].Size < size || o.Attested[1].Region != "b" || o.Local.Local || len(o.Alarms) != 0 {
-		t.Errorf("%+v, %v", o, err)
+		t.Errorf("outlook: got %+v, %v, want a and b certified, without alarms", o, err)
 	}
 
 	p, err := backend{a}.Peers(t.Context())
 	if err != nil || len(p.Peers) != 1 || p.Peers[0].Name != "b-1" || !p.Peers[0].Connected || p.Peers[0].State == "" || len(p.Regions) == 0 {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("peers: got %+v, %v, want only b-1, connected", p, err)
 	}
 
 	a.workers.Go(func() { a.status.KeepHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
@@ -109,7 +109,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 
 	s = until("b's votes are missing", a, func(s *client.Status) bool { return len(s.Attestation.Missing) == 1 })
 	if at := s.Attestation; at.Missing[0] != "b" || at.Waiting < 1 || s.Regions[0].Missing < 1 {
-		t.Errorf("%+v, %+v", at, s.Regions[0])
+		t.Errorf("status without b's votes: got %+v, %+v, want b missing and a checkpoint waiting", at, s.Regions[0])
 	}
 }
 

@@ -43,14 +43,16 @@ func (n *Node) startHTTP() (err error) {
 	cfg.Registry = n.registry
 	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))
 	cfg.Traces = n.traces
-	cfg.Log, cfg.Origin = n.log, checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
+	cfg.Log = n.log
+	cfg.Origin = checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
 		return n.serveHTTP(cfg)
 	}
 
 	// These metrics describe the process. Programs with many nodes per process do not listen for HTTP.
-	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	n.registry.MustRegister(collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.workers.Go(func() { n.status.KeepHistory(n.ctx, n.registry) })
 	if cfg.Activity, err = n.startActivity(); err != nil {
 		return err
@@ -74,7 +76,8 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	streams := p2p.NewListener(n.host.ID())
 
 	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
-	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
+	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
+		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
 	var served sync.WaitGroup
 	serve := func(run func() error) {
 		served.Go(func() {
@@ -145,26 +148,27 @@ func (n *Node) HTTPAddress() string {
 // startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
 // has no index.
 func (n *Node) startActivity() (*activity.Index, error) {
-	x := n.cfg.API.Activity
+	index := n.cfg.API.Activity
 	if n.cfg.Activity != "" {
 		var err error
-		if x, err = activity.Open(n.ctx, n.cfg.Activity); err != nil {
-			n.log.Error("the node runs without its index of calls: correct the cause and restart the node", "error", err)
+		if index, err = activity.Open(n.ctx, n.cfg.Activity); err != nil {
+			n.log.Error("the node runs without its index of calls: correct the cause and restart the node",
+				"error", err)
 			return nil, nil //nolint:nilnil // the index is not worth stopping a voter
 		}
-		n.closers.Add(x.Close)
+		n.closers.Add(index.Close)
 	}
 
-	if x == nil {
+	if index == nil {
 		return nil, nil //nolint:nilnil // the index is disabled
 	}
 
-	n.activity.Store(x)
+	n.activity.Store(index)
 	var work sync.WaitGroup
 	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() {
 		last := ""
-		x.Follow(n.ctx, n.state, func(err error) {
+		index.Follow(n.ctx, n.state, func(err error) {
 			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last { // it tries again every second
 				last = text
 				n.log.Warn("the index of calls is behind the ledger", "error", err)
@@ -173,13 +177,13 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	})
 
 	if n.cfg.Logs.URL == "" {
-		return x, nil
+		return index, nil
 	}
-	if err := x.Want(n.ctx); err != nil {
+	if err := index.Want(n.ctx); err != nil {
 		return nil, err
 	}
 
-	exporter, err := otlp.New(n.ctx, x, otlp.Config{
+	exporter, err := otlp.New(n.ctx, index, otlp.Config{
 		Receiver: n.cfg.Logs,
 		Region:   n.home.Identity.Region,
 		Version:  n.cfg.Version,
@@ -191,17 +195,18 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	}
 
 	work.Go(func() { exporter.Run(n.ctx) })
-	return x, nil
+	return index, nil
 }
 
 // startMemories starts to follow the ledger into the index of memories.
 func (n *Node) startMemories() *recall.Follower {
-	f := recall.New(n.home.Path(home.FileMemory), memory.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state, func() recall.Texts {
-		if r := n.region.Load(); r != nil {
-			return r
-		}
-		return nil
-	})
+	f := recall.New(n.home.Path(home.FileMemory), memory.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
+		func() recall.Texts {
+			if r := n.region.Load(); r != nil {
+				return r
+			}
+			return nil
+		})
 	var work sync.WaitGroup
 	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() { f.Run(n.ctx) })

@@ -43,7 +43,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	a := fed.Agent("alice", now)
 	opened := submit(fed.Operator("a", now).Register("a", a), a.Sign("session.open", map[string]any{"region": "a", "session": "s"}, ""))
 	if !opened[1].Accepted() {
-		t.Fatalf("%+v", opened[1])
+		t.Fatalf("open a session: got %+v, want it accepted", opened[1])
 	}
 
 	var first fsm.Receipt // a refusal on record
@@ -63,7 +63,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 		case r.Code == pci.RejectRateLimited: // it took no place in Raft's log
 			counts["held back"]++
 		default:
-			t.Fatalf("%+v", r)
+			t.Fatalf("submit as a limited agent: unexpected receipt %+v", r)
 		}
 	}
 

@@ -36,7 +36,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		proof := agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint("s", opened)}, "")
 		out, err := a.Submit(t.Context(), [][]byte{proof.Canonical()})
 		if err != nil || out[0].Receipt.Code != pci.Success {
-			t.Fatalf("%+v, %v", out, err)
+			t.Fatalf("submit: got %+v, %v, want success", out, err)
 		}
 		return out[0].Receipt.Index + 1
 	}
@@ -51,7 +51,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	awaitRegion(t, a, "a has b's entries, though b dialed", has(1))
 	whole, err := b.Status()
 	if err != nil || len(whole.Regions) != 1 {
-		t.Fatalf("%+v, %v", whole, err)
+		t.Fatalf("status of b: got %+v, %v, want one other region", whole, err)
 	}
 
 	closeNode(t, b)
@@ -91,7 +91,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	reading := b.ReadMirror("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
 	size = submit()
 	if st := awaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {
-		t.Errorf("%v, %v: %+v", reading, b.Failure(), st)
+		t.Errorf("after the rebuild: got %v, %v: %+v; want no errors and one rebuild", reading, b.Failure(), st)
 	}
 	closeNode(t, b)
 }

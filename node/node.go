@@ -124,23 +124,24 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, err
 	}
 
-	h, err := cfg.Env.OpenHome(cfg.Home)
+	opened, err := cfg.Env.OpenHome(cfg.Home)
 	if err != nil {
 		return nil, home.WithAdvice(cfg.Home, err)
 	}
 
 	n = &Node{
 		cfg:          cfg,
-		home:         h,
-		log:          cfg.Log.With("node", h.Identity.Name),
+		home:         opened,
+		log:          cfg.Log.With("node", opened.Identity.Name),
 		started:      time.Now(),
 		registry:     cfg.Env.Registry(),
 		feed:         follow.NewFeed(0),
 		certificates: certcache.New(),
 		failed:       make(chan struct{}),
 	}
-	if err := home.CheckAgent(h.Keys); err != nil {
-		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
+	if err := home.CheckAgent(opened.Keys); err != nil {
+		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late",
+			"error", err)
 	}
 
 	n.metrics = status.NewMetrics(n.registry)
@@ -150,15 +151,15 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	n.state = &state{node: n}
 	n.roster = &voters.Roster{
-		Self:     p2p.PeerID(h.NodeKey.Public()),
-		Region:   h.Identity.Region,
+		Self:     p2p.PeerID(opened.NodeKey.Public()),
+		Region:   opened.Identity.Region,
 		State:    n.state,
 		Document: n.Document,
 		Raft:     n.region.Load,
 	}
 
 	n.chooser = &amend.Driver{
-		Ledgers:   amend.Ledgers{Region: h.Identity.Region, Document: n.Document, Read: n.readLedger},
+		Ledgers:   amend.Ledgers{Region: opened.Identity.Region, Document: n.Document, Read: n.readLedger},
 		CosignKey: n.cosignKey,
 		Log:       n.log,
 	}
@@ -177,7 +178,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.startTraces, n.startHTTP, n.startReplica,
 	} {
 		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", h.Identity.Name, home.WithAdvice(h.Dir, err))
+			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))
 		}
 	}
 
@@ -200,8 +201,11 @@ func (n *Node) startHost() (err error) {
 	})
 
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{
-		Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
-		Version: n.cfg.Version,
+		Key:      n.home.NodeKey,
+		Listen:   n.cfg.Listen,
+		Announce: n.cfg.Announce,
+		PortMap:  n.cfg.PortMap,
+		Version:  n.cfg.Version,
 	})
 	if err != nil {
 		return err
@@ -223,8 +227,11 @@ func (n *Node) loadDocument(ctx context.Context) error {
 		}
 
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
-			Addresses: n.cfg.Join, Region: n.home.Identity.Region, Pin: n.cfg.Pin,
-			Invitation: n.home.Invitation, Logger: n.log,
+			Addresses:  n.cfg.Join,
+			Region:     n.home.Identity.Region,
+			Pin:        n.cfg.Pin,
+			Invitation: n.home.Invitation,
+			Logger:     n.log,
 		})
 		if err != nil {
 			return err
@@ -239,7 +246,8 @@ func (n *Node) loadDocument(ctx context.Context) error {
 		return err
 	}
 	if !pinned {
-		return fmt.Errorf("the federation document of %s has digest %x instead of %x: this is another federation, or another version of its document",
+		return fmt.Errorf("the federation document of %s has digest %x instead of %x: this is another federation, "+
+			"or another version of its document",
 			n.home.Dir, n.home.Document.Digest(), *n.cfg.Pin)
 	}
 	return n.access.SetDocument(n.home.Document)
@@ -247,8 +255,13 @@ func (n *Node) loadDocument(ctx context.Context) error {
 
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
-		BookPath: n.cfg.Env.BookPath(n.home), Bootstrap: n.cfg.Join, Invitation: n.home.Invitation,
-		Inviter: n.invite, Voters: discover.Source(n.Read), Standby: n.isStandby, Logger: n.log,
+		BookPath:   n.cfg.Env.BookPath(n.home),
+		Bootstrap:  n.cfg.Join,
+		Invitation: n.home.Invitation,
+		Inviter:    n.invite,
+		Voters:     discover.Source(n.Read),
+		Standby:    n.isStandby,
+		Logger:     n.log,
 	})
 	if err != nil {
 		return err

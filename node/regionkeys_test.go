@@ -64,7 +64,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 				defer func() { <-places }()
 				out, err := n.Submit(t.Context(), raw)
 				if err != nil || !out[0].Receipt.Accepted() {
-					t.Errorf("%+v %v", out, err)
+					t.Errorf("submit: got %+v %v, want it accepted", out, err)
 				}
 			})
 		}

@@ -58,7 +58,9 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 
 	cfg := n.cfg.Raft
-	cfg.Home, cfg.Document, cfg.Logger = n.home.Dir, n.Document().Canonical(), n.log
+	cfg.Home = n.home.Dir
+	cfg.Document = n.Document().Canonical()
+	cfg.Logger = n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
 	for _, v := range own.Voters {
 		cfg.Founders = append(cfg.Founders, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
@@ -84,7 +86,8 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.MayVote = n.voteCheck.MayVote
 	cfg.PeerText = n.status.PeerText
 	cfg.Hooks = region.Hooks{
-		Leading: n.onLeading, Snapshot: n.metrics.SnapshotTaken,
+		Leading:    n.onLeading,
+		Snapshot:   n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
 		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
 	}
@@ -191,7 +194,9 @@ func (n *Node) adoptDocument(d *federation.Document) {
 	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartMirrors(own) })
 	}
-	n.log.Info("a new version of the federation document is in force", "version", d.Version, "digest", fmt.Sprintf("%x", d.Digest()),
+	n.log.Info("a new version of the federation document is in force",
+		"version", d.Version,
+		"digest", fmt.Sprintf("%x", d.Digest()),
 		"policy_hash", d.Constitution.PolicyHash())
 }
 
@@ -215,10 +220,10 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, r.LeaderID) })
 }
 
-func (n *Node) startDuties(r *region.Region) error {
+func (n *Node) startDuties(replica *region.Region) error {
 	compare := voters.SealsConfig{
 		Self:       n.host.ID(),
-		Voters:     func() []peer.ID { return voters.RaftVoters(r.Configuration()) },
+		Voters:     func() []peer.ID { return voters.RaftVoters(replica.Configuration()) },
 		Read:       n.readStale,
 		Ask:        n.asker.Seals,
 		OnDiverged: func(d *voters.Divergence) { n.fail(d) },
@@ -232,15 +237,23 @@ func (n *Node) startDuties(r *region.Region) error {
 	compare.OnAgreed = func(int64) {}
 	n.withheld.Store(voters.NewSeals(compare))
 	sender := voters.KeySender{
-		Host: n.host, Region: n.home.Identity.Region, Read: voters.LinearizableReader(r),
-		Keys: n.regionKeys, Configuration: r.Configuration,
+		Host:          n.host,
+		Region:        n.home.Identity.Region,
+		Read:          voters.LinearizableReader(replica),
+		Keys:          n.regionKeys,
+		Configuration: replica.Configuration,
 	}
 	n.voters.Store(voters.New(voters.Config{
-		Region: r, Read: voters.LinearizableReader(r), Stale: n.readStale, Ask: n.asker.Status,
-		SendKeys: sender.SendKeys, Learn: p2p.AddressRecorder(n.host), Logger: n.log,
+		Region:   replica,
+		Read:     voters.LinearizableReader(replica),
+		Stale:    n.readStale,
+		Ask:      n.asker.Status,
+		SendKeys: sender.SendKeys,
+		Learn:    p2p.AddressRecorder(n.host),
+		Logger:   n.log,
 	}))
 	n.startMirrors()
-	return n.startAttest(r)
+	return n.startAttest(replica)
 }
 
 // serveKeys receives the region's keys when this member becomes a voter.

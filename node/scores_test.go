@@ -51,7 +51,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 		for range 2 {
 			r, err = c.Submit(t.Context(), proof.Canonical())
 			if err != nil || r.Accepted() != accepted || r.Agent == nil {
-				t.Fatalf("%s: %+v, %v", step.Action, r, err)
+				t.Fatalf("submit %s: %+v, %v; want the agent's standing, and accepted = %v", step.Action, r, err, accepted)
 			}
 		}
 

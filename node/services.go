@@ -34,8 +34,16 @@ func (n *Node) startServices() (err error) {
 	}
 
 	n.versions = voters.Versions{
-		Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
-		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log,
+		Self:     n.host.ID(),
+		Region:   name,
+		Known:    n.newestVersion(),
+		Release:  n.cfg.Version,
+		State:    n.state,
+		Raft:     n.versionRaft,
+		Document: n.Document,
+		Regions:  n.regionVersions,
+		Name:     n.roster.Name,
+		Logger:   n.log,
 	}
 	n.twins = &voters.Twins{
 		Host:       n.host,
@@ -67,8 +75,13 @@ func (n *Node) startServices() (err error) {
 	n.closers.Add(srv.Close)
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
-		Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
-		Mirror: n.mirrorSource, Metrics: n.registry, Logger: n.log,
+		Host:    n.host,
+		Access:  n.access,
+		Region:  name,
+		Source:  follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
+		Mirror:  n.mirrorSource,
+		Metrics: n.registry,
+		Logger:  n.log,
 	}).Close)
 	n.queue = submit.New(submit.Config{
 		Host:       n.host,
@@ -139,7 +152,8 @@ func (n *Node) closeReplica() error {
 		mu.Lock()
 		mu.Unlock() //nolint:staticcheck,gocritic // only waits
 	}
-	return errors.Join(closeIfSet(&n.attest), closeIfSet(&n.mirrors), closeIfSet(&n.voters), closeIfSet(&n.seals), closeIfSet(&n.withheld),
+	return errors.Join(closeIfSet(&n.attest), closeIfSet(&n.mirrors), closeIfSet(&n.voters), closeIfSet(&n.seals),
+		closeIfSet(&n.withheld),
 		n.stopFollowing(), closeIfSet(&n.region))
 }
 

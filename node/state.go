@@ -25,8 +25,9 @@ type sharedMachine struct {
 	region.StateMachine // nil on a member
 	machine             readableMachine
 	owner               *state
-	close               func() error         // waits for active reads
-	reported            *federation.Document // the last document passed to adoptDocument; owned by the goroutine that applies
+	close               func() error // waits for active reads
+	// reported is the last document passed to adoptDocument; owned by the goroutine that applies.
+	reported *federation.Document
 }
 
 type readableMachine interface {
@@ -86,7 +87,8 @@ func (s *state) machineConfig() fsm.Config {
 
 // setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
 func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
-	o.owner, o.close = s, s.Set(o.machine)
+	o.owner = s
+	o.close = s.Set(o.machine)
 	o.reportDocument()
 	s.node.restoreCertificate()
 	s.node.peers.AdmitStored()

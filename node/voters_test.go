@@ -204,7 +204,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 		t.Helper()
 		outcomes, err := nodes[0].Submit(t.Context(), [][]byte{operator.Sign(action, data, "").Canonical()})
 		if err != nil || outcomes[0].Reject != nil || !outcomes[0].Receipt.Accepted() {
-			t.Fatalf("%s: %+v, %v", action, outcomes, err)
+			t.Fatalf("submit %s: %+v, %v; want it accepted", action, outcomes, err)
 		}
 	}
 	submit("region.voter", map[string]any{

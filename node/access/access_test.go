@@ -114,7 +114,7 @@ func TestSealer(t *testing.T) {
 
 		var id Identity
 		if err := s.open(sealSession, text, &id); err != nil || id != ada {
-			t.Errorf("%+v, %v", id, err)
+			t.Errorf("open a sealed session: got %+v, %v, want the identity that was sealed", id, err)
 		}
 
 		other := sealer{[]byte("other")}

@@ -32,11 +32,13 @@ const (
 func Paths() []string { return []string{LoginPath, providerPath, callbackPath, logoutPath} }
 
 const (
-	loginTimeout   = 10 * time.Minute // time to sign in at the provider
-	tokenRemember  = 12 * time.Hour   // lifetime of a token in a browser
-	personRemember = time.Hour        // lifetime of a login; then the provider is asked again, usually without a question to the user
-	clocksDiffer   = time.Minute      // how far the clock of the node that made a cookie may be ahead
-	tokenFormMax   = 4 << 10          // bytes
+	loginTimeout  = 10 * time.Minute // time to sign in at the provider
+	tokenRemember = 12 * time.Hour   // lifetime of a token in a browser
+	// personRemember is the lifetime of a login.
+	// Then the provider is asked again, usually without a question to the user.
+	personRemember = time.Hour
+	clocksDiffer   = time.Minute // how far the clock of the node that made a cookie may be ahead
+	tokenFormMax   = 4 << 10     // bytes
 	cookiePlain    = "bizra-session"
 	cookieSecure   = "__Host-bizra-session" // browsers accept it only over TLS, and only from this host
 	cookieLogin    = "bizra-login"
@@ -81,7 +83,9 @@ func (l *Login) show(w http.ResponseWriter, r *http.Request, status int, fault s
 	h.Set("Cache-Control", "no-store")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'")
+	h.Set("Content-Security-Policy",
+		"default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; "+
+			"frame-ancestors 'none'")
 	w.WriteHeader(status)
 	data := struct {
 		Next, Fault, Issuer string
@@ -118,7 +122,8 @@ func (l *Login) enter(w http.ResponseWriter, r *http.Request, credential string,
 
 // secure reports whether the browser uses TLS, to this node or to a proxy in front of it.
 func (c *Control) secure(r *http.Request) bool {
-	return r.TLS != nil || c.provider != nil && strings.HasPrefix(c.provider.Callback, "https://")
+	behindTLSProxy := c.provider != nil && strings.HasPrefix(c.provider.Callback, "https://")
+	return r.TLS != nil || behindTLSProxy
 }
 
 func (l *Login) sessionCookie(r *http.Request) string {
@@ -130,7 +135,15 @@ func (l *Login) sessionCookie(r *http.Request) string {
 
 func (l *Login) setCookie(w http.ResponseWriter, r *http.Request, name, value string, valid time.Duration) {
 	// Lax, because the provider sends the browser back from another site.
-	http.SetCookie(w, &http.Cookie{Name: name, Value: value, Path: "/", MaxAge: int(valid.Seconds()), HttpOnly: true, Secure: l.control.secure(r), SameSite: http.SameSiteLaxMode}) //nolint:gosec // there is no TLS on loopback
+	http.SetCookie(w, &http.Cookie{ //nolint:gosec // there is no TLS on loopback
+		Name:     name,
+		Value:    value,
+		Path:     "/",
+		MaxAge:   int(valid.Seconds()),
+		HttpOnly: true,
+		Secure:   l.control.secure(r),
+		SameSite: http.SameSiteLaxMode,
+	})
 }
 
 // SessionOf returns the credential in a browser's cookie. It returns "" for requests that may change something, so that
@@ -161,7 +174,8 @@ func (l *Login) logout(w http.ResponseWriter, r *http.Request) {
 func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 	d, err := l.control.provider.discover(r.Context())
 	if err != nil {
-		l.show(w, r, http.StatusServiceUnavailable, "This node cannot reach the OpenID provider. Try again soon, or use a token.")
+		l.show(w, r, http.StatusServiceUnavailable,
+			"This node cannot reach the OpenID provider. Try again soon, or use a token.")
 		return
 	}
 
@@ -180,7 +194,8 @@ func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 
 	l.setCookie(w, r, cookieLogin, text, loginTimeout)
 	oauth := l.oauth(r, d)
-	http.Redirect(w, r, oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier)), http.StatusSeeOther) //nolint:gosec // to the provider
+	target := oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier))
+	http.Redirect(w, r, target, http.StatusSeeOther) //nolint:gosec // to the provider
 }
 
 func (l *Login) oauth(r *http.Request, d *discovered) oauth2.Config {
@@ -200,7 +215,8 @@ func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
 	id, next, err := l.exchange(r)
 	l.setCookie(w, r, cookieLogin, "", -time.Second)
 	if errors.Is(err, ErrProvider) {
-		l.show(w, r, http.StatusServiceUnavailable, fmt.Sprintf("You are not signed in: %v. Try again soon, or use a token.", err))
+		l.show(w, r, http.StatusServiceUnavailable,
+			fmt.Sprintf("You are not signed in: %v. Try again soon, or use a token.", err))
 		return
 	}
 	if err != nil {
@@ -222,14 +238,17 @@ func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
 }
 
 func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
-	d, err := l.control.provider.discover(r.Context())
+	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		return id, "", err
 	}
 
 	var in login
 	cookie, err := r.Cookie(cookieLogin)
-	if err != nil || l.control.provider.sealer.open(sealLogin, cookie.Value, &in) != nil || r.FormValue("state") != in.State {
+	if err == nil {
+		err = l.control.provider.sealer.open(sealLogin, cookie.Value, &in)
+	}
+	if err != nil || r.FormValue("state") != in.State {
 		return id, "", errors.New("this login began in another browser, or more than ten minutes ago")
 	}
 	if fault := r.FormValue("error"); fault == "server_error" || fault == "temporarily_unavailable" {
@@ -240,22 +259,24 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 			r.FormValue("error"), r.FormValue("error_description"))
 	}
 
-	oauth := l.oauth(r, d)
+	oauth := l.oauth(r, endpoints)
 	ctx := oidc.ClientContext(r.Context(), l.control.provider.client)
 	t, err := oauth.Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(in.Verifier))
-	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok && refusal.ErrorCode == "invalid_grant" { // the browser's code is wrong or used
+
+	// invalid_grant means that the browser's code is wrong or used.
+	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok && refusal.ErrorCode == "invalid_grant" {
 		return id, "", fmt.Errorf("the provider returned no token: %w", err)
 	} else if err != nil {
 		return id, "", fmt.Errorf("%w with a token: %w", ErrProvider, err)
 	}
 
 	raw, _ := t.Extra("id_token").(string)
-	token, claims, err := d.verify(r.Context(), raw)
+	token, claims, err := endpoints.verify(r.Context(), raw)
 	if err != nil || token.Nonce != in.Nonce {
 		return id, "", errors.Join(errors.New("the provider's token is not valid"), err)
 	}
-	if d.op.UserInfoEndpoint() != "" { // many providers have the missing claims there
-		info, err := d.op.UserInfo(ctx, oauth2.StaticTokenSource(t))
+	if endpoints.op.UserInfoEndpoint() != "" { // many providers have the missing claims there
+		info, err := endpoints.op.UserInfo(ctx, oauth2.StaticTokenSource(t))
 		if err == nil && info.Subject != token.Subject {
 			err = errors.New("they belong to another user")
 		}
@@ -312,7 +333,10 @@ func (s sealer) open(purpose, text string, into any) error {
 	}
 	value, _ := pci.DecodeBase64(text)
 	var in sealed
-	if err := json.Unmarshal(value, &in); err != nil || time.Now().Unix() >= in.Expires || in.Expires > time.Now().Add(personRemember+clocksDiffer).Unix() {
+	err := json.Unmarshal(value, &in)
+	expired := time.Now().Unix() >= in.Expires
+	lastsTooLong := in.Expires > time.Now().Add(personRemember+clocksDiffer).Unix()
+	if err != nil || expired || lastsTooLong {
 		return ErrUnknown
 	}
 	return json.Unmarshal(in.Value, into)

@@ -94,14 +94,18 @@ type discovered struct {
 }
 
 func newProvider(cfg Provider) (*provider, error) {
-	if u, err := url.Parse(cfg.Issuer); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	u, err := url.Parse(cfg.Issuer)
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" {
 		return nil, fmt.Errorf("the issuer %q must be a URL such as https://login.example.org", cfg.Issuer)
 	}
 	if cfg.Client == "" || len(cfg.Rules) == 0 {
 		return nil, errors.New("an OpenID provider needs a client id, and at least one rule that gives people a role")
 	}
 	if cfg.CookieSecret != "" && (len(cfg.CookieSecret) < CookieSecretBytesMin || cfg.CookieSecret == cfg.Secret) {
-		return nil, fmt.Errorf("the secret for cookies needs at least %d characters, and must not be the client secret: make one with `openssl rand -hex 32`", CookieSecretBytesMin)
+		return nil, fmt.Errorf("the secret for cookies needs at least %d characters, and must not be the client "+
+			"secret: make one with `openssl rand -hex 32`",
+			CookieSecretBytesMin)
 	}
 
 	p := &provider{Provider: cfg, client: &http.Client{Timeout: providerTimeout}}
@@ -191,7 +195,8 @@ func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken,
 	switch {
 	case err == nil:
 		return t, claims, nil
-	case strings.HasPrefix(err.Error(), "failed to verify signature: fetching keys"): // the library does not wrap this error
+	case strings.HasPrefix(err.Error(), "failed to verify signature: fetching keys"):
+		// The library does not wrap this error.
 		return nil, nil, fmt.Errorf("%w: %w", ErrProvider, err)
 	}
 

@@ -139,7 +139,8 @@ func Start(cfg Config) (*Relay, error) {
 		return nil, err
 	}
 
-	cfg.Parent.Name, cfg.Parent.Interval = cmp.Or(cfg.Parent.Name, cfg.Federation), cmp.Or(cfg.Parent.Interval, IntervalDefault)
+	cfg.Parent.Name = cmp.Or(cfg.Parent.Name, cfg.Federation)
+	cfg.Parent.Interval = cmp.Or(cfg.Parent.Interval, IntervalDefault)
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Relay{cfg: cfg, clients: clients, cancel: cancel, writing: make(chan struct{}, 1)}
 	r.registerMetrics()
@@ -163,7 +164,8 @@ func (r *Relay) registerMetrics() {
 	s.GaugeFunc("tree_root_entries", "Entries that have reached the root of the tree.", func() float64 {
 		return float64(status().RootSize)
 	})
-	r.failed = s.Counter("tree_failures_total", "Attempts to reach the parent that failed or were refused, on the leader.")
+	r.failed = s.Counter("tree_failures_total",
+		"Attempts to reach the parent that failed or were refused, on the leader.")
 }
 
 // Close stops the relay and waits for it.
@@ -225,7 +227,8 @@ func (r *Relay) tryAll(ctx context.Context) (err error) {
 
 // report shows an error in the status, and logs it unless the log has one of its kind.
 func (r *Relay) report(err error) {
-	text := strings.ToValidUTF8(fmt.Sprintf("%.600s", err), "?") // the parent has written a part of it, and nodes refuse invalid UTF-8
+	// The parent has written a part of the error, and nodes refuse invalid UTF-8.
+	text := strings.ToValidUTF8(fmt.Sprintf("%.600s", err), "?")
 	kind := text
 	if !errors.Is(err, errRefused) {
 		kind = "failed"

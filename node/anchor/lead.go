@@ -47,7 +47,8 @@ type Conn struct {
 
 // Submit signs an action as this region, and submits it. It sets data.region and data.child. A refusal is an error.
 func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (*wire.Receipt, error) {
-	data["region"], data["child"] = c.policy.Region, c.Name
+	data["region"] = c.policy.Region
+	data["child"] = c.Name
 	value, err := pci.FromGo(data)
 	if err != nil {
 		return nil, err
@@ -108,26 +109,26 @@ func (r *Relay) lead(ctx context.Context) error {
 
 // connect asks the parent where the region stands, and sends the documents that the parent lacks.
 func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
-	c := &Conn{Name: r.cfg.Parent.Name, Region: r.cfg.Region, until: time.Now().Add(periodic.Vary(connLasts))}
+	conn := &Conn{Name: r.cfg.Parent.Name, Region: r.cfg.Region, until: time.Now().Add(periodic.Vary(connLasts))}
 	var err error
-	if c.key, err = r.cfg.CosignKey(doc); err != nil {
+	if conn.key, err = r.cfg.CosignKey(doc); err != nil {
 		return err
 	}
-	if c.policy, err = r.clients[r.at].Policy(ctx); err != nil {
+	if conn.policy, err = r.clients[r.at].Policy(ctx); err != nil {
 		return err
 	}
-	if !federation.IsName(c.policy.Federation) || !federation.IsName(c.policy.Region) {
+	if !federation.IsName(conn.policy.Federation) || !federation.IsName(conn.policy.Region) {
 		return errors.New("the parent's node does not name its federation and region")
 	}
 
-	origin := checkpoint.Origin(c.policy.Federation, c.policy.Region)
-	token, err := wire.ReaderToken(c.key, origin, time.Now().Add(tokenLasts))
+	origin := checkpoint.Origin(conn.policy.Federation, conn.policy.Region)
+	token, err := wire.ReaderToken(conn.key, origin, time.Now().Add(tokenLasts))
 	if err != nil {
 		return err
 	}
 
-	c.Client = r.clients[r.at].WithToken(token)
-	r.conn = c
+	conn.Client = r.clients[r.at].WithToken(token)
+	r.conn = conn
 	r.update(func(s *Status) { s.Parent.Origin = origin })
 	link, err := r.ask(ctx, client.LinkQuery{})
 	if link.Document > 0 && link.Document < doc.Version {
@@ -141,12 +142,13 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		return err
 	}
 
-	c.document = link.Document
-	if c.document != doc.Version {
+	conn.document = link.Document
+	if conn.document != doc.Version {
 		return fmt.Errorf("the parent has version %d of this federation's document, but this region has version %d",
-			c.document, doc.Version)
+			conn.document, doc.Version)
 	}
-	if err := fsm.WithView(r.cfg.State, func(v *fsm.View) error { return checkLast(v, doc.Origin(c.Region), &link.Anchor) }); err != nil {
+	continuesAnchor := func(v *fsm.View) error { return checkLast(v, doc.Origin(conn.Region), &link.Anchor) }
+	if err := fsm.WithView(r.cfg.State, continuesAnchor); err != nil {
 		return err
 	}
 
@@ -157,7 +159,8 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 // checkLast returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
 // otherwise.
 func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
-	const anew = "an operator of the parent must register this federation under a new name with `bizra child add`; then set --parent-name"
+	const anew = "an operator of the parent must register this federation under a new name with `bizra child add`; " +
+		"then set --parent-name"
 	switch {
 	case last.Origin != origin:
 		return fmt.Errorf("%w: the parent anchors %.140q, and this region has begun the new generation %s: %s",
@@ -166,8 +169,10 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 		return nil
 	}
 
-	if root, err := v.Ledger().Root(last.Size); err != nil || last.Index < 0 || fmt.Sprintf("%x", root[:]) != last.Root {
-		return fmt.Errorf("%w: the ledger has forked: it does not continue the %d entries that entry %d of the parent anchors. Find out who has the region's keys, or whether it lost entries; %s",
+	root, err := v.Ledger().Root(last.Size)
+	if err != nil || last.Index < 0 || fmt.Sprintf("%x", root[:]) != last.Root {
+		return fmt.Errorf("%w: the ledger has forked: it does not continue the %d entries that entry %d of the "+
+			"parent anchors. Find out who has the region's keys, or whether it lost entries; %s",
 			errRefused, last.Size, last.Index, anew)
 	}
 	return nil
@@ -225,8 +230,12 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 			list = append(list, *a)
 			return a.Version > after+1
 		})
-		if err != nil || len(list) == 0 {
-			return cmp.Or(err, errors.New("this ledger does not have the documents that the parent lacks: another region must send them"))
+		if err != nil {
+			return err
+		}
+		if len(list) == 0 {
+			return errors.New(
+				"this ledger does not have the documents that the parent lacks: another region must send them")
 		}
 
 		next, err := federation.Parse(list[len(list)-1].Document)
@@ -247,7 +256,9 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		}
 
 		signer := *r.conn
-		if key, err := r.cfg.CosignKey(was); err == nil { // the parent knows this one. If it is lost, the parent may take the new one
+
+		// The parent knows the earlier document's key. If it is lost, the parent may take the new one.
+		if key, err := r.cfg.CosignKey(was); err == nil {
 			signer.key = key
 		}
 		if _, err := signer.Submit(ctx, action.ChildAdopt, data); err != nil {
@@ -272,7 +283,8 @@ func (r *Relay) anchor(ctx context.Context) error {
 			return err
 		}
 		proof, err := v.Ledger().ConsistencyProof(c.last.Size, seal.Size)
-		data, next = fsm.AnchorData("", "", note, proof), wire.Anchor{Origin: c.last.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root[:])}
+		data = fsm.AnchorData("", "", note, proof)
+		next = wire.Anchor{Origin: c.last.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root[:])}
 		return err
 	})
 	if err != nil || data == nil {
@@ -287,20 +299,23 @@ func (r *Relay) anchor(ctx context.Context) error {
 	next.Index = *rec.Index
 	next.Time = rec.Time
 	r.setLast(next)
-	r.due.anchor, r.due.poll = time.Now().Add(periodic.Vary(r.cfg.Parent.Interval)), time.Now().Add(r.cfg.Parent.Interval/5)
+	r.due.anchor = time.Now().Add(periodic.Vary(r.cfg.Parent.Interval))
+	r.due.poll = time.Now().Add(r.cfg.Parent.Interval / 5)
 	return nil
 }
 
 // setLast records the last anchor. Under load, it is always too new for the parent's chain, so the relay also remembers
 // earlier ones. If there are too many, it keeps the oldest, because they reach the root first.
 func (r *Relay) setLast(a wire.Anchor) {
-	r.pending = slices.DeleteFunc(r.pending, func(p wire.Anchor) bool { return p.Index > a.Index }) // a node has lied, or the parent was restored
+	// Later anchors exist only if a node has lied, or the parent was restored.
+	r.pending = slices.DeleteFunc(r.pending, func(p wire.Anchor) bool { return p.Index > a.Index })
 	r.conn.last = a
 	if a.Size == 0 {
 		return
 	}
 	r.update(func(s *Status) { s.Parent.Anchor = &a })
-	if a.Size > r.ParentStatus().RootSize && !slices.ContainsFunc(r.pending, func(p wire.Anchor) bool { return p.Index == a.Index }) {
+	isSame := func(p wire.Anchor) bool { return p.Index == a.Index }
+	if a.Size > r.ParentStatus().RootSize && !slices.ContainsFunc(r.pending, isSame) {
 		r.pending = append(r.pending[:min(len(r.pending), wire.PendingAnchorsMax-1)], a)
 	}
 }

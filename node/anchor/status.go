@@ -75,7 +75,7 @@ func (r *Relay) update(change func(*Status)) {
 }
 
 // accept puts a chain into s if it leads to this ledger, and covers no fewer entries than the present one.
-func (r *Relay) accept(s *Status, text []byte) error {
+func (r *Relay) accept(status *Status, text []byte) error {
 	chain, err := certificate.ParseAnchorChain(text)
 	if err != nil {
 		return fmt.Errorf("read the chain: %w", err)
@@ -90,20 +90,24 @@ func (r *Relay) accept(s *Status, text []byte) error {
 	err = fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		doc, err1 := v.Document()
 		root, err2 := v.Ledger().Root(own.Checkpoint.Size)
-		if err1 != nil || err2 != nil || own.Child != s.Parent.Name || own.Checkpoint.Origin != doc.Origin(r.cfg.Region) || own.Checkpoint.Root != root {
+		isThisChild := err1 == nil && err2 == nil && own.Child == status.Parent.Name
+		if !isThisChild || own.Checkpoint.Origin != doc.Origin(r.cfg.Region) || own.Checkpoint.Root != root {
 			return errors.New("the chain does not lead to this ledger")
 		}
 		return nil
 	})
-	if err != nil || own.Checkpoint.Size < s.Parent.RootSize {
+	if err != nil || own.Checkpoint.Size < status.Parent.RootSize {
 		return err
 	}
 
-	s.chain, s.root, s.text, s.digest = chain, own.Checkpoint.Root, text, sha256.Sum256(text)
-	s.Parent.RootSize = own.Checkpoint.Size
-	s.Parent.Path = []string{path[0].Checkpoint.Origin}
+	status.chain = chain
+	status.root = own.Checkpoint.Root
+	status.text = text
+	status.digest = sha256.Sum256(text)
+	status.Parent.RootSize = own.Checkpoint.Size
+	status.Parent.Path = []string{path[0].Checkpoint.Origin}
 	for _, level := range path[1:] {
-		s.Parent.Path = append(s.Parent.Path, level.Child, level.Checkpoint.Origin)
+		status.Parent.Path = append(status.Parent.Path, level.Child, level.Checkpoint.Origin)
 	}
 	return nil
 }
@@ -166,7 +170,7 @@ func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 		next.Parent = new(*was.Parent)
 		next.Parent.Error = "the leader has no parent: set --parent on all voters"
 		return &next, nil
-	case was.Parent == nil || was.Parent.Name != res.Parent.Name && len(r.clients) == 0:
+	case was.Parent == nil, was.Parent.Name != res.Parent.Name && len(r.clients) == 0:
 		next = Status{Parent: &wire.ParentStatus{Name: res.Parent.Name}}
 	}
 
@@ -193,18 +197,26 @@ type response struct {
 // serve answers the other nodes of the region.
 func (r *Relay) serve() *p2p.Server {
 	limits := p2p.Limits{RequestBytesMax: 128, PerPeerMax: 2, PerPeerPerSecond: 4}
-	return p2p.Serve(r.cfg.Host, r.cfg.Access, p2p.ProtocolAnchors, limits, func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
-		if req.Version != version {
-			return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the anchors request is not supported: this node supports version %d", req.Version, version)}
-		}
+	return p2p.Serve(r.cfg.Host, r.cfg.Access, p2p.ProtocolAnchors, limits, r.answerStatus)
+}
 
-		s, err := r.Status(ctx)
-		if err != nil {
-			return nil, err
+// answerStatus returns the standing in the parent, with the chain unless the other node has it already.
+func (r *Relay) answerStatus(ctx context.Context, _ peer.ID, req *request) (*response, error) {
+	if req.Version != version {
+		return nil, &p2p.Fault{
+			Code: "version",
+			Detail: fmt.Sprintf(
+				"version %d of the anchors request is not supported: this node supports version %d",
+				req.Version, version),
 		}
-		if string(req.Have) == string(s.digest[:]) {
-			return &response{Parent: s.Parent}, nil
-		}
-		return &response{s.Parent, s.text}, nil
-	})
+	}
+
+	s, err := r.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if string(req.Have) == string(s.digest[:]) {
+		return &response{Parent: s.Parent}, nil
+	}
+	return &response{s.Parent, s.text}, nil
 }

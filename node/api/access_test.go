@@ -95,7 +95,7 @@ func TestRoles(t *testing.T) {
 			w := call(s, c.method, c.target, c.body, headers...)
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
 			if refused != (want != 0) || refused && w.Code != want {
-				t.Errorf("%v: %s %s %.60s: %d %s", role, c.method, c.target, c.body, w.Code, w.Body)
+				t.Errorf("as %v: %s %s %.60s: %d %s; want denial status %d (0: none)", role, c.method, c.target, c.body, w.Code, w.Body, want)
 			}
 			if refused && !strings.Contains(recorded(t, w, want).Detail, "operator") {
 				t.Errorf("%s does not say who can help", w.Body)

@@ -68,7 +68,9 @@ func (s *Server) withIndex(
 	r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error),
 ) (*reply, error) {
 	if s.cfg.Activity == nil {
-		return nil, failf(http.StatusNotFound, "This node has no index of calls and entries: it was started with --activity=false, or its log says why. Ask another node of the region.")
+		return nil, failf(http.StatusNotFound,
+			"This node has no index of calls and entries: it was started with --activity=false, or its log says why. "+
+				"Ask another node of the region.")
 	}
 	return s.workView(r.Context(), Stale, func(ctx context.Context, v view) (*reply, error) {
 		lag, err := s.awaitIndex(ctx, v)
@@ -76,7 +78,9 @@ func (s *Server) withIndex(
 			return nil, err
 		}
 		if s.cfg.Activity.Generation() != v.generations.ID() {
-			return nil, &Unavailable{Reason: "The region was restored, and the index of calls is being compared with its ledger"}
+			return nil, &Unavailable{
+				Reason: "The region was restored, and the index of calls is being compared with its ledger",
+			}
 		}
 
 		size, err := v.AttestedSize()
@@ -93,7 +97,8 @@ func (s *Server) withIndex(
 		case errors.Is(err, activity.ErrNotFound):
 			err = errors.Join(fsm.ErrNotFound, err)
 		case errors.Is(err, activity.ErrSlow):
-			err = failf(http.StatusBadRequest, "This search takes too long: choose a shorter period, or search for whole words.")
+			err = failf(http.StatusBadRequest,
+				"This search takes too long: choose a shorter period, or search for whole words.")
 		case errors.Is(err, activity.ErrDamaged):
 			err = &Unavailable{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
@@ -203,13 +208,17 @@ func (s *Server) inSteps(
 
 	step, err := time.ParseDuration(a[stepParam])
 	if err != nil || step <= 0 || step%activity.StepMin != 0 {
-		return nil, failf(http.StatusBadRequest, "The value %q of step is wrong: it must be a multiple of 5m, such as 1h.", format.Clip(a[stepParam], 40))
+		return nil, failf(http.StatusBadRequest,
+			"The value %q of step is wrong: it must be a multiple of 5m, such as 1h.",
+			format.Clip(a[stepParam], 40))
 	}
 
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		sums, err := read(ctx, since, until, step)
 		if errors.Is(err, activity.ErrTooMany) {
-			err = failf(http.StatusBadRequest, "The answer would have more than %d counts: choose a longer step or a shorter period.", activity.CountsMax)
+			err = failf(http.StatusBadRequest,
+				"The answer would have more than %d counts: choose a longer step or a shorter period.",
+				activity.CountsMax)
 		}
 		return sums, err
 	})

@@ -93,7 +93,8 @@ func (c Config) validate() error {
 		return errors.New("api: Registry is missing")
 	}
 	if c.OpenEntries && c.Access != nil {
-		return errors.New("api: OpenEntries lets everybody read entries, and Access only those with a token: choose one")
+		return errors.New(
+			"api: OpenEntries lets everybody read entries, and Access only those with a token: choose one")
 	}
 	if len(c.Readers) > readersMax {
 		return fmt.Errorf("api: %d Readers: at most %d", len(c.Readers), readersMax)

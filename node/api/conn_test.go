@@ -107,7 +107,7 @@ func TestHalfOpen(t *testing.T) {
 		// The limit is one connection, so this one is only served if the others are closed.
 		res, body := exchange(t, mustDial(t, l), "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 		if res.StatusCode != 200 {
-			t.Errorf("%d %s", res.StatusCode, body)
+			t.Errorf("GET /healthz after half-open connections: got %d %s, want 200", res.StatusCode, body)
 		}
 		if len(f.batches) != 0 {
 			t.Errorf("the backend got half a body")
@@ -153,7 +153,7 @@ func TestLimitsOverTLS(t *testing.T) {
 				MinVersion: tls.VersionTLS12,
 			})
 			if res, body := exchange(t, c, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"); res.StatusCode != 200 {
-				t.Errorf("%d %s", res.StatusCode, body)
+				t.Errorf("GET /healthz beside a silent connection: got %d %s, want 200", res.StatusCode, body)
 			}
 			synctest.Wait() // until the server waits for the next request
 		}
@@ -200,7 +200,7 @@ func TestMalformed(t *testing.T) {
 		} {
 			res, _ := exchange(t, mustDial(t, l), text)
 			if res.StatusCode < 400 || res.StatusCode > 505 {
-				t.Errorf("%.60q: %d", text, res.StatusCode)
+				t.Errorf("malformed request %.60q: %d, want a status from 400 to 505", text, res.StatusCode)
 			}
 		}
 	})
@@ -220,13 +220,13 @@ func TestConnectionLimit(t *testing.T) {
 		first, second := mustDial(t, l), mustDial(t, l)
 		for _, c := range []net.Conn{first, second, first} {
 			if res, _ := exchange(t, c, get); res.StatusCode != 200 {
-				t.Fatal(res.Status)
+				t.Fatalf("connection within the limit: got %s, want 200", res.Status)
 			}
 			synctest.Wait() // a connection is idle a moment after the client has the answer
 		}
 		third := mustDial(t, l)
 		if res, _ := exchange(t, third, get); res.StatusCode != 200 {
-			t.Fatal(res.Status)
+			t.Fatalf("third connection while two are idle: got %s, want 200", res.Status)
 		}
 		if n, err := second.Read(make([]byte, 1)); err == nil {
 			t.Errorf("the one that was idle for longest is open: %d bytes", n)
@@ -326,7 +326,7 @@ func TestRequestLimit(t *testing.T) {
 
 	w := call(s, "GET", "/v1/policy", "")
 	if p := recorded(t, w, 429); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
-		t.Errorf("%+v", p)
+		t.Errorf("request over the limit: got %+v, want Retry-After and the limit of 2 requests", p)
 	}
 
 	for _, target := range []string{"/healthz", "/readyz", "/metrics"} {
@@ -338,7 +338,7 @@ func TestRequestLimit(t *testing.T) {
 	close(block)
 	for range 2 {
 		if code := <-codes; code != 200 {
-			t.Errorf("%d", code)
+			t.Errorf("request within the limit: got %d, want 200", code)
 		}
 	}
 
@@ -446,13 +446,13 @@ func TestExpectContinue(t *testing.T) {
 		}
 		res, err := http.ReadResponse(r, nil)
 		if err != nil || res.StatusCode != http.StatusContinue {
-			t.Fatalf("%v %v", res, err)
+			t.Fatalf("send the headers: got %v %v, want 100 Continue", res, err)
 		}
 		if _, err := c.Write(body); err != nil {
 			t.Fatal(err)
 		}
 		if res, err = http.ReadResponse(r, nil); err != nil || res.StatusCode != 200 {
-			t.Fatalf("%v %v", res, err)
+			t.Fatalf("send the body: got %v %v, want 200", res, err)
 		}
 		_, _ = io.Copy(io.Discard, res.Body)
 

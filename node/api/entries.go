@@ -38,17 +38,33 @@ func (s *Server) entryRoutes() []route {
 	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries from this log time on"}
 	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
 	return []route{
-		get(access.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since, until,
-			number(fromParam, "Only entries from this index on", numberMax), number(beforeParam, "Only entries before this index", numberMax),
-			filter("outcome", "Only entries with this outcome", wire.OutcomeAccepted, wire.OutcomeDenied), filter("gate", "Only proofs that this gate denied", gates...),
-			filter("agent", "Only entries of this agent"), filter("action", "Only entries with this action"), filter("session", "Only steps of this session"),
-			filter("search", "The index of an entry, the digest of a proof, or else a session"), filter("order", "Which entries come first; `newest` by default", "newest", "oldest"),
-			pageLimit()).or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them", wire.GateCounts{}, s.gateCounts, since, until, timeStep()).or(http.StatusNotFound),
-		get(access.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first", wire.ActiveSessions{}, s.activeSessions, filter("session", "Only this session; with `*` at the end, the first 1,000 whose ids begin like this"),
-			number(beforeParam, "Only sessions whose newest entry is before this index", numberMax), pageLimit()).or(http.StatusNotFound),
-		get(access.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{}, s.oneEntry,
-			like(id("Index of the entry, or digest of its proof"), entryPattern, "the index of an entry, or the digest of a proof"), consistency()).or(http.StatusNotFound).showing(),
+		get(access.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since,
+			until,
+			number(fromParam, "Only entries from this index on", numberMax),
+			number(beforeParam, "Only entries before this index", numberMax),
+			filter("outcome", "Only entries with this outcome", wire.OutcomeAccepted, wire.OutcomeDenied),
+			filter("gate", "Only proofs that this gate denied", gates...),
+			filter("agent", "Only entries of this agent"), filter("action", "Only entries with this action"),
+			filter("session", "Only steps of this session"),
+			filter("search", "The index of an entry, the digest of a proof, or else a session"),
+			filter("order", "Which entries come first; `newest` by default", "newest", "oldest"),
+			pageLimit()).
+			or(http.StatusNotFound).showing(),
+		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them",
+			wire.GateCounts{}, s.gateCounts, since, until, timeStep()).
+			or(http.StatusNotFound),
+		get(access.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first",
+			wire.ActiveSessions{}, s.activeSessions,
+			filter("session", "Only this session; with `*` at the end, the first 1,000 whose ids begin like this"),
+			number(beforeParam, "Only sessions whose newest entry is before this index", numberMax),
+			pageLimit()).
+			or(http.StatusNotFound),
+		get(access.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{},
+			s.oneEntry,
+			like(id("Index of the entry, or digest of its proof"), entryPattern,
+				"the index of an entry, or the digest of a proof"),
+			consistency()).
+			or(http.StatusNotFound).showing(),
 	}
 }
 
@@ -75,43 +91,43 @@ func (v view) firstFrom(at time.Time) (index int64, err error) {
 }
 
 // entryQuery translates a request for [activity.Index.Entries].
-func (v view) entryQuery(a args) (wire.EntryQuery, error) {
-	q := wire.EntryQuery{
-		From:        a.number(fromParam, 0),
-		Before:      min(cmp.Or(a.number(beforeParam, 0), v.size), v.size),
-		Outcome:     a["outcome"],
-		Gate:        wire.Gate(a["gate"]),
-		Agent:       a["agent"],
-		Action:      a["action"],
-		Session:     cmp.Or(a["session"], a["search"]),
-		OldestFirst: a["order"] == "oldest",
-		Limit:       a.limit() + 1,
+func (v view) entryQuery(given args) (wire.EntryQuery, error) {
+	query := wire.EntryQuery{
+		From:        given.number(fromParam, 0),
+		Before:      min(cmp.Or(given.number(beforeParam, 0), v.size), v.size),
+		Outcome:     given["outcome"],
+		Gate:        wire.Gate(given["gate"]),
+		Agent:       given["agent"],
+		Action:      given["action"],
+		Session:     cmp.Or(given["session"], given["search"]),
+		OldestFirst: given["order"] == "oldest",
+		Limit:       given.limit() + 1,
 	}
 
 	first := int64(0)
 	end := v.size
 	var err1, err2 error
-	if a[sinceParam] != "" {
-		first, err1 = v.firstFrom(a.time(sinceParam))
+	if given[sinceParam] != "" {
+		first, err1 = v.firstFrom(given.time(sinceParam))
 	}
-	if a[untilParam] != "" {
-		end, err2 = v.firstFrom(a.time(untilParam))
+	if given[untilParam] != "" {
+		end, err2 = v.firstFrom(given.time(untilParam))
 	}
 
-	switch e, err := v.named(a["search"]); {
+	switch e, err := v.named(given["search"]); {
 	case err == nil:
 		first = max(first, e.Index)
 		end = min(end, e.Index+1)
-		q.Session = a["session"]
+		query.Session = given["session"]
 	case !errors.Is(err, fsm.ErrNotFound):
-		return q, err
-	case a["search"] != "" && a["search"] != q.Session: // two different sessions
+		return query, err
+	case given["search"] != "" && given["search"] != query.Session: // two different sessions
 		end = 0
 	}
 
-	q.From = max(q.From, first)
-	q.Before = min(q.Before, end)
-	return q, cmp.Or(err1, err2)
+	query.From = max(query.From, first)
+	query.Before = min(query.Before, end)
+	return query, cmp.Or(err1, err2)
 }
 
 // reasonsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each may have 64 KiB.
@@ -128,7 +144,8 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 		page := &wire.Entries{Entries: []wire.Entry{}}
 		reasons := 0
 		if len(indexes) > a.limit() {
-			page.Next, indexes = indexes[a.limit()], indexes[:a.limit()]
+			page.Next = indexes[a.limit()]
+			indexes = indexes[:a.limit()]
 			if !q.OldestFirst {
 				page.Next++
 			}
@@ -140,7 +157,8 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 				return nil, err
 			}
 			shown := v.entryOf(r, e, attested)
-			if shown.Sent != nil && shown.Action == action.SessionRollback && reasons < reasonsMax && s.addTexts(index, &shown.Sent.Reason) {
+			wantsReason := shown.Sent != nil && shown.Action == action.SessionRollback && reasons < reasonsMax
+			if wantsReason && s.addTexts(index, &shown.Sent.Reason) {
 				reasons++
 			}
 			page.Entries = append(page.Entries, shown)
@@ -196,17 +214,18 @@ func textOf(v pci.Value) string {
 }
 
 // entryOf returns an entry as the sender of a request may see it.
-func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry {
-	shown := activity.Keys(e)
-	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: e.Index}).Finality(attested)
-	if e.Envelope == nil {
-		shown.Summary = summaryOf(&e.Outcome)
+func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.Entry {
+	shown := activity.Keys(entry)
+	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
+	if entry.Envelope == nil {
+		shown.Summary = summaryOf(&entry.Outcome)
 		return shown
 	}
 
-	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
+	data := entry.Envelope.Payload.Data
+	receipt := v.ReceiptOf(entry)
 	shown.Receipt = receipt.Public(attested)
-	shown.Claims = &wire.Claims{SNR: e.Envelope.Metadata.SNRScore, Ihsan: e.Envelope.Metadata.IhsanScore}
+	shown.Claims = &wire.Claims{SNR: entry.Envelope.Metadata.SNRScore, Ihsan: entry.Envelope.Metadata.IhsanScore}
 	if shown.Session != "" && shown.Action != action.SessionOpen {
 		for _, state := range data.At("via").Elems() {
 			shown.Via = append(shown.Via, state.String())
@@ -225,7 +244,7 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 		shown.Claims.TookMillis = activity.TookMillis(data)
 	}
 
-	if v.mayShow(r, e.Index) == nil {
+	if v.mayShow(r, entry.Index) == nil {
 		shown.Sent = &wire.Sent{
 			Operation: data.At("operation").String(),
 			Type:      data.At("operation_type").String(),
@@ -238,7 +257,8 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 			shown.Sent.Tier = format.Clip(model.Tier, 16)
 		}
 		if shown.Session == "" {
-			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(), data.At("scope").String(), data.At("child").String())
+			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
+				data.At("scope").String(), data.At("child").String())
 		}
 	}
 
@@ -272,7 +292,8 @@ func (s *Server) gateCounts(r *http.Request, a args) (*reply, error) {
 
 func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
-		list, err := s.cfg.Activity.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax), a.limit()+1)
+		list, err := s.cfg.Activity.Sessions(ctx, a["session"], cmp.Or(a.number(beforeParam, 0), numberMax),
+			a.limit()+1)
 		if err != nil {
 			return nil, err
 		}
@@ -281,7 +302,9 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 		page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
 			return last.Newest
 		})
-		return page, s.withView(ctx, Stale, func(v view) error { // a new view, because the index may be ahead of the first one
+
+		// This needs a new view, because the index may be ahead of the first one.
+		return page, s.withView(ctx, Stale, func(v view) error {
 			for i := range page.Sessions {
 				state, err := v.Session(page.Sessions[i].ID)
 				if err != nil {

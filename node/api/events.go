@@ -81,7 +81,8 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 	if id, given := a[lastEventID]; given {
 		index, generation, _ := strings.Cut(id, "@")
 		last, _ := strconv.ParseInt(index, 10, 64) // the route has checked the format
-		st.next, st.generation = last+1, cmp.Or(generation, wire.FirstGeneration)
+		st.next = last + 1
+		st.generation = cmp.Or(generation, wire.FirstGeneration)
 	}
 
 	// Return an error before the stream begins.
@@ -291,8 +292,9 @@ func (st *stream) send() error {
 		return nil
 	}
 
-	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout)) // fails only without a connection, as in tests
-	_, err := st.w.Write(st.buf.Bytes())                                   //nolint:gosec // the content type is set, and browsers may not guess another one
+	// This fails only without a connection, as in tests.
+	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout))
+	_, err := st.w.Write(st.buf.Bytes()) //nolint:gosec // the content type is set, and browsers may not guess another one
 	if err == nil {
 		err = st.to.Flush()
 	}

@@ -76,7 +76,7 @@ func TestEvents(t *testing.T) {
 		s := listen(t, l, "")
 		h := s.res.Header
 		if s.res.StatusCode != 200 || h.Get("Content-Type") != client.MediaEvents || h.Get("Cache-Control") != "no-store" || h.Get(client.HeaderRequestID) == "" {
-			t.Fatalf("%d %v", s.res.StatusCode, h)
+			t.Fatalf("open a stream: got %d %v, want 200 with uncached events and a request id", s.res.StatusCode, h)
 		}
 
 		s.want(retry)
@@ -172,7 +172,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		b.want(retry)
 		res, body, _ := ask(t, l, "/v1/events")
 		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 streams") {
-			t.Errorf("%+v", p)
+			t.Errorf("stream over the limit: got %+v, want Retry-After and the limit of 2 streams", p)
 		}
 		if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
 			t.Errorf("another request: %d %s", res.StatusCode, body)

@@ -88,11 +88,11 @@ func FuzzBody(f *testing.F) {
 		w := call(s, "POST", "/v1/proofs", string(body), "Content-Type", contentType)
 		for line := range bytes.Lines(w.Body.Bytes()) {
 			if !json.Valid(line) {
-				t.Fatalf("%d: %q", w.Code, line)
+				t.Fatalf("POST /v1/proofs: got %d: %q, want JSON", w.Code, line)
 			}
 		}
 		if w.Code == 500 || counter(t, reg, "bizra_http_panics_total") != 0 {
-			t.Fatalf("%d: %s", w.Code, w.Body)
+			t.Fatalf("POST /v1/proofs: got %d: %s, want no internal error or panic", w.Code, w.Body)
 		}
 	})
 }
@@ -155,10 +155,10 @@ func FuzzTarget(f *testing.F) {
 		r.Header["Authorization"], r.Header["Last-Event-Id"] = []string{authorization}, []string{lastEvent}
 		w := serve(s, r.WithContext(ctx))
 		if w.Header().Get("Content-Type") == client.MediaProblem && !json.Valid(w.Body.Bytes()) {
-			t.Fatalf("%d: %q", w.Code, w.Body)
+			t.Fatalf("got the problem %d: %q, want JSON", w.Code, w.Body)
 		}
 		if counter(t, reg, "bizra_http_panics_total") != 0 {
-			t.Fatalf("%d: %s", w.Code, w.Body)
+			t.Fatalf("got %d: %s, want no panic", w.Code, w.Body)
 		}
 	})
 }

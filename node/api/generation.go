@@ -28,12 +28,15 @@ func (rt route) withGeneration() route {
 	pages := slices.ContainsFunc(rt.params, func(p param) bool {
 		return p.name == afterParam || p.name == beforeParam || p.name == fromParam
 	})
-	if rt.path == "/v1/patterns" || !pages && rt.path != "/v1/activity/{id}" && rt.path != "/v1/entries/{id}" && !strings.HasPrefix(rt.path, "/tile/") {
+	namesPosition := rt.path == "/v1/activity/{id}" || rt.path == "/v1/entries/{id}"
+	takesPosition := pages || namesPosition || strings.HasPrefix(rt.path, "/tile/")
+	if rt.path == "/v1/patterns" || !takesPosition {
 		return rt
 	}
 
 	rt.params = append(slices.Clip(rt.params), like(param{
-		in: inQuery, name: wire.GenerationParam,
+		in:    inQuery,
+		name:  wire.GenerationParam,
 		about: "The header `X-Bizra-Generation` of the answer from which the position in this request is",
 	}, generationPattern, "the value of a header "+wire.HeaderGeneration))
 	if rt.serve != nil { // a stream sends an event instead
@@ -55,7 +58,10 @@ func (v view) since(held string) (*wire.Restored, error) {
 	}
 	shared, ok := v.generations.Shared(held)
 	if !ok {
-		return nil, &Unavailable{Reason: "This node does not have generation " + held + " of the ledger: it is behind, or the region was restored without it. Ask another node"}
+		return nil, &Unavailable{
+			Reason: "This node does not have generation " + held +
+				" of the ledger: it is behind, or the region was restored without it. Ask another node",
+		}
 	}
 	return &wire.Restored{Generation: v.generations.ID(), Continues: shared}, nil
 }

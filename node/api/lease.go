@@ -64,7 +64,9 @@ func (l *lease) check() error {
 	}
 	id, err := l.identify()
 	if err == nil && id.Role < l.role {
-		return failf(http.StatusForbidden, "%s no longer has the role %v. Ask an operator of the region for a token with that role.", id.Name, l.role)
+		return failf(http.StatusForbidden,
+			"%s no longer has the role %v. Ask an operator of the region for a token with that role.",
+			id.Name, l.role)
 	}
 	return err
 }

@@ -14,45 +14,46 @@ import (
 const ppm = 10_000
 
 func marketNow(v view, _ args) (*wire.Market, error) {
-	s, err := v.Market()
+	status, err := v.Market()
 	if errors.Is(err, fsm.ErrNotFound) {
-		return nil, failf(http.StatusNotFound, "This region has no market, because its federation document does not define one.")
+		return nil, failf(http.StatusNotFound,
+			"This region has no market, because its federation document does not define one.")
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	h := &s.Head
-	m := &wire.Market{
+	h := &status.Head
+	shown := &wire.Market{
 		Region:    v.Region(),
 		Supply:    h.Supply,
 		Treasury:  h.Treasury,
 		Pot:       h.Pot,
-		Holders:   s.Gini.Holders(),
-		Declared:  s.Gini.Total(),
-		Gini:      s.Gini.Millionths(),
+		Holders:   status.Gini.Holders(),
+		Declared:  status.Gini.Total(),
+		Gini:      status.Gini.Millionths(),
 		GiniLimit: market.GiniLimitPercent * ppm,
 		GiniAlert: market.GiniAlertPercent * ppm,
 		Epoch:     h.Epoch,
 		NextEpoch: outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
-		Newcomer:  wire.NewcomerMay{Least: s.NewcomerLeast, Sure: s.NewcomerSure},
+		Newcomer:  wire.NewcomerMay{Least: status.NewcomerLeast, Sure: status.NewcomerSure},
 		Resources: []wire.MarketResource{},
 		LogTime:   outcome.Time(v.LogTimeMillis()),
 	}
 
 	for _, r := range market.ResourcesByName() {
-		if s.Rules.Capacity[r] == 0 && h.Issued[r] == 0 {
+		if status.Rules.Capacity[r] == 0 && h.Issued[r] == 0 {
 			continue
 		}
-		m.Resources = append(m.Resources, wire.MarketResource{
+		shown.Resources = append(shown.Resources, wire.MarketResource{
 			Resource: r.String(),
-			Capacity: s.Rules.Capacity[r],
+			Capacity: status.Rules.Capacity[r],
 			Issued:   h.Issued[r],
-			Price:    s.Rules.UnitPrice[r],
+			Price:    status.Rules.UnitPrice[r],
 		})
 	}
 
-	return m, nil
+	return shown, nil
 }
 
 func holderOf(h *market.Holder) wire.Holder {

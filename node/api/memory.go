@@ -30,9 +30,13 @@ var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
 
 func (s *Server) memoryRoutes() []route {
 	return []route{
-		post(access.Agent, "/v1/memories/search", "Search the memories that the caller may read, best first; without a query, list the newest", wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).showing(),
+		post(access.Agent, "/v1/memories/search",
+			"Search the memories that the caller may read, best first; without a query, list the newest",
+			wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).showing(),
 		get(access.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
-			like(id("Id of the memory, or its first digits"), memoryPattern, "the id of a memory: 4 to 64 lower-case hexadecimal digits")).or(http.StatusNotFound, http.StatusConflict).showing(),
+			like(id("Id of the memory, or its first digits"), memoryPattern,
+				"the id of a memory: 4 to 64 lower-case hexadecimal digits")).
+			or(http.StatusNotFound, http.StatusConflict).showing(),
 	}
 }
 
@@ -57,8 +61,13 @@ func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
-	if d.Decode(&q) != nil || d.More() || len(q.Query) > memory.QueryBytesMax || len(q.Scopes) > memoryScopesMax || q.Limit < 0 || q.Limit > memory.ResultsMax {
-		return q, failf(http.StatusBadRequest, "Send an object with a query of at most %d bytes, at most %d scopes, and a limit of at most %d. Each is optional.",
+	malformed := d.Decode(&q) != nil || d.More()
+	tooLarge := len(q.Query) > memory.QueryBytesMax || len(q.Scopes) > memoryScopesMax
+	badLimit := q.Limit < 0 || q.Limit > memory.ResultsMax
+	if malformed || tooLarge || badLimit {
+		return q, failf(http.StatusBadRequest,
+			"Send an object with a query of at most %d bytes, at most %d scopes, and a limit of at most %d. "+
+				"Each is optional.",
 			memory.QueryBytesMax, memoryScopesMax, memory.ResultsMax)
 	}
 
@@ -131,14 +140,18 @@ func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error)
 	defer m.mu.Unlock()
 
 	if m.all >= allMax || m.byOwner[owner] >= ownersReadsMax {
-		return nil, busyf("This node serves %d reads of memories at a time, and %d for one owner. Send the same request again later, or to another voter.", allMax, ownersReadsMax)
+		return nil, busyf("This node serves %d reads of memories at a time, and %d for one owner. "+
+			"Send the same request again later, or to another voter.",
+			allMax, ownersReadsMax)
 	}
 
-	m.all, m.byOwner[owner] = m.all+1, m.byOwner[owner]+1
+	m.all++
+	m.byOwner[owner]++
 	return func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		m.all, m.byOwner[owner] = m.all-1, m.byOwner[owner]-1
+		m.all--
+		m.byOwner[owner]--
 	}, nil
 }
 
@@ -148,7 +161,8 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
 		key, err := wire.CheckReaderToken(bearerToken(r), s.cfg.Origin, time.Now())
-		if !s.cfg.OpenEntries || bearerToken(r) == "" || err == nil && slices.Contains(*s.readers.Load(), key) {
+		hasReaderKey := err == nil && slices.Contains(*s.readers.Load(), key)
+		if !s.cfg.OpenEntries || bearerToken(r) == "" || hasReaderKey {
 			return nil, nil //nolint:nilnil // a reader
 		}
 		if err == nil {
@@ -161,7 +175,9 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 		if err != nil {
 			return nil, err
 		}
-		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.key) && s.cfg.Access == nil { // with tokens, an operator needs one
+
+		// If the node has access tokens, an operator's key is not enough.
+		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.key) && s.cfg.Access == nil {
 			return nil, nil //nolint:nilnil // as a reader
 		}
 		if a, err := v.activeAgent(*who.key); !errors.Is(err, fsm.ErrNotFound) {
@@ -169,5 +185,6 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 		}
 	}
 
-	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. An agent proves its key with a token of `bizra token --key FILE`.")
+	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. " +
+		"An agent proves its key with a token of `bizra token --key FILE`.")
 }

@@ -42,48 +42,54 @@ const (
 	turnedStreams     = "streams" // the same
 )
 
-func newMetrics(r prometheus.Registerer) (*metrics, error) {
+func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 	s := instrument.New(nil, "bizra_http", nil) // registered below, because two servers must not share metrics
-	m := &metrics{
+	all := &metrics{
 		unrecorded: map[string]int64{},
 		requests:   s.Counters("requests_total", "Requests answered, by route and HTTP status.", "route", "status"),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "bizra_http_request_seconds", Help: "Time from a request's headers to its answer, by route.",
+			Name:    "bizra_http_request_seconds",
+			Help:    "Time from a request's headers to its answer, by route.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 15},
 		}, []string{"route"}),
-		proofs:   s.Counters("proofs_total", "Proofs answered over HTTP, by outcome; UNDECIDED if no node could decide.", "code"),
+		proofs: s.Counters("proofs_total",
+			"Proofs answered over HTTP, by outcome; UNDECIDED if no node could decide.", "code"),
 		turned:   s.Counters("turned_away_total", "Requests refused because a limit was reached, by limit.", "limit"),
 		panics:   s.Counter("panics_total", "Requests that ended in a panic; each is a bug worth a report."),
 		inFlight: s.Gauge("requests_in_flight", "Requests being answered."),
-		waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "bizra_http_waiting", Help: "Requests that wait: for a proof's finality, or for events."}, []string{
-			"what",
-		}),
+		waiting: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "bizra_http_waiting",
+			Help: "Requests that wait: for a proof's finality, or for events.",
+		}, []string{"what"}),
 		events: s.Counters("events_total", "Events sent, by kind.", "kind"),
-		cut:    s.Counter("streams_cut_total", "Event streams closed because the client was too slow or had disconnected."),
-		backup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds", "When bizra backup last reported a backup that is up to date; 0: not since the start."),
+		cut: s.Counter("streams_cut_total",
+			"Event streams closed because the client was too slow or had disconnected."),
+		backup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
+			"When bizra backup last reported a backup that is up to date; 0: not since the start."),
 	}
 
 	for _, c := range pci.Codes() {
-		m.proofs.WithLabelValues(c.String())
+		all.proofs.WithLabelValues(c.String())
 	}
 
-	m.proofs.WithLabelValues(undecided)
+	all.proofs.WithLabelValues(undecided)
 	for _, limit := range []string{turnedRequests, turnedConnections, turnedBodies, turnedBundles, turnedRate} {
-		m.turned.WithLabelValues(limit)
+		all.turned.WithLabelValues(limit)
 	}
 
 	for _, kind := range eventKinds() {
-		m.events.WithLabelValues(kind)
+		all.events.WithLabelValues(kind)
 	}
 
 	var errs []error
 	for _, c := range []prometheus.Collector{
-		m.requests, m.seconds, m.proofs, m.turned, m.panics, m.inFlight, m.waiting, m.events, m.backup, m.cut,
+		all.requests, all.seconds, all.proofs, all.turned, all.panics, all.inFlight, all.waiting, all.events,
+		all.backup, all.cut,
 	} {
-		errs = append(errs, r.Register(c))
+		errs = append(errs, registry.Register(c))
 	}
 
-	return m, errors.Join(errs...)
+	return all, errors.Join(errs...)
 }
 
 const undecided = "UNDECIDED"

@@ -34,7 +34,9 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	}
 
 	pages, err := page.New(page.Config{
-		Region: c, Status: own, Log: s.cfg.Log,
+		Region:   c,
+		Status:   own,
+		Log:      s.cfg.Log,
 		SignedIn: func(r *http.Request) bool { return s.cfg.Access != nil && s.cfg.Access.SessionOf(r) != "" },
 	})
 	if err != nil {
@@ -51,7 +53,8 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			anyQuery: true,
 			role:     pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
-				r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r))) // also a copy, because the pages have their own patterns
+				// This also copies the request, which is needed because the pages have their own patterns.
+				r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r)))
 				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != access.Anybody {
 					return s.streamPage(w, r, pages)
 				}

@@ -54,7 +54,9 @@ func failed(err error) *failure {
 		return rejected(r)
 	}
 	if u, ok := errors.AsType[*Unavailable](err); ok {
-		f := failf(http.StatusServiceUnavailable, "%s Send the same request again later; this is safe, because a proof is never recorded twice.", sentence(u.Reason))
+		f := failf(http.StatusServiceUnavailable,
+			"%s Send the same request again later; this is safe, because a proof is never recorded twice.",
+			sentence(u.Reason))
 		f.retryAfter = orSecond(u.RetryAfter)
 		f.cause = err
 		return f
@@ -69,19 +71,28 @@ func failed(err error) *failure {
 	}
 
 	if errors.Is(err, fsm.ErrNotFound) {
-		return failf(http.StatusNotFound, "The region does not have this. If it is new, do not read it with consistency=stale, which can be behind. A proof that was denied before its scores were checked has no entry.")
+		return failf(http.StatusNotFound,
+			"The region does not have this. If it is new, do not read it with consistency=stale, "+
+				"which can be behind. A proof that was denied before its scores were checked has no entry.")
 	}
 	if errors.Is(err, errNotAtRoot) {
-		return failf(http.StatusConflict, "This is committed, but it has not reached the root of the tree yet. Ask again, or see in /v1/tree how far the region is anchored.")
+		return failf(http.StatusConflict,
+			"This is committed, but it has not reached the root of the tree yet. "+
+				"Ask again, or see in /v1/tree how far the region is anchored.")
 	}
 	if errors.Is(err, errNotAttested) {
-		f := failf(http.StatusConflict, "This is committed, but no certificate under the federation document in force covers it yet, because a quorum of the federation's regions must execute it first. Ask again with ?wait=attested, or see in /v1/status which regions have not voted.")
+		f := failf(http.StatusConflict,
+			"This is committed, but no certificate under the federation document in force covers it yet, "+
+				"because a quorum of the federation's regions must execute it first. Ask again with ?wait=attested, "+
+				"or see in /v1/status which regions have not voted.")
 		f.cause = err
 		return f
 	}
 
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
-		f := failf(http.StatusServiceUnavailable, "The region did not decide in time, but may still do so. Send the same request again; this is safe, because a proof is never recorded twice.")
+		f := failf(http.StatusServiceUnavailable,
+			"The region did not decide in time, but may still do so. Send the same request again; "+
+				"this is safe, because a proof is never recorded twice.")
 		f.retryAfter = time.Second
 		f.cause = err
 		return f
@@ -92,8 +103,9 @@ func failed(err error) *failure {
 
 func internal(cause error) *failure {
 	f := rejected(&pci.Reject{
-		Code:   pci.RejectInternalError,
-		Detail: "The node could not process this request. Its log has the cause, with the id of this request. It is safe to send the same request again.",
+		Code: pci.RejectInternalError,
+		Detail: "The node could not process this request. Its log has the cause, with the id of this request. " +
+			"It is safe to send the same request again.",
 	})
 	f.cause = cause
 	return f
@@ -105,7 +117,9 @@ func rejected(r *pci.Reject) *failure {
 	if r.Detail == "" {
 		f.Detail = r.Code.Sentence()
 	}
-	f.Code, f.Name, f.Title = new(r.Code), r.Code.String(), r.Code.Sentence()
+	f.Code = new(r.Code)
+	f.Name = r.Code.String()
+	f.Title = r.Code.Sentence()
 	if r.Code == pci.RejectRateLimited {
 		f.retryAfter = untilNextMinute(time.Now())
 	}
@@ -204,6 +218,7 @@ func (p *reply) write(w http.ResponseWriter, head bool) {
 
 	w.WriteHeader(p.status)
 	if !head {
-		_, _ = w.Write(p.body) //nolint:gosec // the content type is set, and browsers may not guess another one; an error means that the client has gone
+		// An error means that the client has gone.
+		_, _ = w.Write(p.body) //nolint:gosec // the content type is set, and browsers may not guess another one
 	}
 }

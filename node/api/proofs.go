@@ -54,8 +54,10 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 
 		doc, err := v.Document()
 		if err == nil && len(doc.Regions) == 1 {
-			return nil, false, failf(http.StatusConflict, "The proof is committed, but it cannot be attested: the federation has no other region that could check it. "+
-				"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
+			return nil, false, failf(http.StatusConflict,
+				"The proof is committed, but it cannot be attested: "+
+					"the federation has no other region that could check it. "+
+					"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
 		}
 		return rec, false, err
 	})
@@ -107,7 +109,9 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 	if err := v.mayShow(r, index); err != nil {
 		return nil, err
 	}
-	if doc, err := v.Document(); err != nil || seal.Document < doc.Version { // a verifier with the document in force would refuse it
+
+	// A verifier with the document in force would refuse it.
+	if doc, err := v.Document(); err != nil || seal.Document < doc.Version {
 		return nil, cmp.Or(err, errNotAttested)
 	}
 
@@ -142,15 +146,17 @@ func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
 		}
 
 		certified, err := v.CertifiedSize()
-		if err != nil || certified == 0 || w.certified() && certified < asked {
+		tooFew := w.certified() && certified < asked
+		if err != nil || certified == 0 || tooFew {
 			return nil, false, cmp.Or(err, errNotAttested)
 		}
 
 		p, err := s.backend.ProveSession(a[idParam])
 		if errors.Is(err, fsm.ErrNoSeal) {
 			err = &Unavailable{
-				Reason: "this node has received no certificate since it started, so it cannot prove the session's state: ask again after the next certificate, or ask another voter of the region",
-				Err:    err,
+				Reason: "this node has received no certificate since it started, so it cannot prove the session's " +
+					"state: ask again after the next certificate, or ask another voter of the region",
+				Err: err,
 			}
 		}
 
@@ -194,7 +200,8 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 
 func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 	return s.readEntries(r, a.consistency(), func(v view) (*reply, error) {
-		page, from := &wire.EntryTexts{Texts: []wire.EntryText{}}, a.number(fromParam, 0)
+		page := &wire.EntryTexts{Texts: []wire.EntryText{}}
+		from := a.number(fromParam, 0)
 		if from >= v.size {
 			return jsonReply(page, nil)
 		}

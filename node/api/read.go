@@ -78,7 +78,8 @@ func (s *Server) fromView(
 		}
 		rep, err = read(ctx, v)
 		if err == nil {
-			rep.applied, rep.generation = v.size, v.generations.ID()
+			rep.applied = v.size
+			rep.generation = v.generations.ID()
 		}
 		return err
 	})
@@ -97,7 +98,8 @@ func pageOf[T, Shown, Next any](
 ) (items []Shown, next Next) {
 	limit := a.limit()
 	if len(list) > limit {
-		list, next = list[:limit], begin(&list[limit-1], &list[limit])
+		next = begin(&list[limit-1], &list[limit])
+		list = list[:limit]
 	}
 	items = make([]Shown, len(list))
 	for i := range list {
@@ -115,8 +117,12 @@ func policy(v view, _ args) (*wire.Policy, error) {
 		return nil, err
 	}
 	return &wire.Policy{
-		PolicyHash: d.Constitution.PolicyHash(), Federation: d.Name, Region: v.Region(), Document: d.Version,
-		DocumentDigest: fmt.Sprintf("%x", d.Digest()), Constitution: d.Constitution.Canonical(),
+		PolicyHash:     d.Constitution.PolicyHash(),
+		Federation:     d.Name,
+		Region:         v.Region(),
+		Document:       d.Version,
+		DocumentDigest: fmt.Sprintf("%x", d.Digest()),
+		Constitution:   d.Constitution.Canonical(),
 	}, nil
 }
 
@@ -126,8 +132,12 @@ func federation(v view, _ args) (*wire.Federation, error) {
 		return nil, err
 	}
 	return &wire.Federation{
-		Federation: d.Name, Region: v.Region(), Version: d.Version, Digest: hexOf(d.Digest()),
-		PolicyHash: d.Constitution.PolicyHash(), Document: d.Canonical(),
+		Federation: d.Name,
+		Region:     v.Region(),
+		Version:    d.Version,
+		Digest:     hexOf(d.Digest()),
+		PolicyHash: d.Constitution.PolicyHash(),
+		Document:   d.Canonical(),
 	}, nil
 }
 
@@ -153,7 +163,8 @@ func certificates(v view, a args) (page wire.Certificates, err error) {
 func (s *Server) patterns(r *http.Request, a args) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
 		from := a.number(fromParam, 0)
-		all, err := s.backend.Patterns(ctx, wire.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]}, int(from), a.limit()+1)
+		all, err := s.backend.Patterns(ctx, wire.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]},
+			int(from), a.limit()+1)
 		list, next := pageOf(all, a, itself, func(_, _ *wire.Pattern) *int64 { return new(from + int64(a.limit())) })
 		return jsonReply(wire.Patterns{Patterns: list, Next: next}, err)
 	})
@@ -169,7 +180,8 @@ func (s *Server) pattern(r *http.Request, a args) (*reply, error) {
 func evidence(v view, a args) (*wire.Evidence, error) {
 	e, err := v.Evidence(a[idParam])
 	if errors.Is(err, fsm.ErrNotFound) {
-		return nil, failf(http.StatusNotFound, "This node has no evidence against that region. Only voters keep evidence.")
+		return nil, failf(http.StatusNotFound,
+			"This node has no evidence against that region. Only voters keep evidence.")
 	} else if err != nil {
 		return nil, err
 	}

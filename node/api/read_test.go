@@ -144,7 +144,7 @@ func TestReads(t *testing.T) {
 
 	f.allClosed(t)
 	if p := recorded(t, call(s, "GET", "/v2/proofs", ""), 404); !strings.Contains(p.Detail, "version 1") {
-		t.Errorf("/v2: %s", p.Detail)
+		t.Errorf("GET /v2: %s; want it to name version 1", p.Detail)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestMarketPages(t *testing.T) {
 	get := func(target string, into any) {
 		t.Helper()
 		if w := call(s, "GET", target, ""); json.Unmarshal(w.Body.Bytes(), into) != nil {
-			t.Fatalf("%s: %d %s", target, w.Code, w.Body)
+			t.Fatalf("GET %s: %d %s, want JSON", target, w.Code, w.Body)
 		}
 	}
 
@@ -341,7 +341,7 @@ func TestReadiness(t *testing.T) {
 	f := &fake{ready: fmt.Errorf("the ledger is being caught up")}
 	s, _ := newServer(t, f, api.Config{RequestsMax: 1})
 	if p := recorded(t, call(s, "GET", "/readyz", ""), 503); !strings.Contains(p.Detail, "caught up") {
-		t.Errorf("%s", p.Detail)
+		t.Errorf("GET /readyz: got %s, want it to say that the node has not caught up", p.Detail)
 	}
 	if w := call(s, "GET", "/healthz", ""); w.Code != 200 {
 		t.Errorf("healthz %d", w.Code)

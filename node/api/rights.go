@@ -34,7 +34,8 @@ type (
 // isOpen reports whether a request has the role agent without a token.
 func (s *Server) isOpen(r *http.Request) bool {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(interface{ Network() string })
-	return s.cfg.Access == nil || ok && local.Network() == networkLibp2p || r.Context().Value(openKey{}) == true
+	overLibp2p := ok && local.Network() == networkLibp2p
+	return s.cfg.Access == nil || overLibp2p || r.Context().Value(openKey{}) == true
 }
 
 const networkLibp2p = "libp2p" // network of connections from registered agents, as in package p2p
@@ -46,7 +47,9 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 	switch {
 	case role == access.Anybody, known && id.Role >= role && role <= access.Reader:
 		return r, nil
-	case role == access.Agent && s.isOpen(r), role == access.Reader && s.cfg.OpenEntries, role > access.Reader && s.cfg.Access == nil:
+	case role == access.Agent && s.isOpen(r),
+		role == access.Reader && s.cfg.OpenEntries,
+		role > access.Reader && s.cfg.Access == nil:
 		return r, nil
 	}
 
@@ -70,7 +73,10 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 
 	s.logAccess(r, id, role, about...)
 	if id.Role < role {
-		return r, failf(http.StatusForbidden, "%s has the role %v, but this request needs the role %v. Ask an operator of the region for a token with that role.", id.Name, id.Role, role)
+		return r, failf(http.StatusForbidden,
+			"%s has the role %v, but this request needs the role %v. "+
+				"Ask an operator of the region for a token with that role.",
+			id.Name, id.Role, role)
 	}
 	return r, nil
 }
@@ -83,7 +89,12 @@ func (s *Server) logAccess(r *http.Request, id access.Identity, needs access.Rol
 	if key := peerKey(r); key != nil {
 		about = append(about, "peer_key", fmt.Sprintf("%x", key))
 	}
-	s.cfg.Log.Log(r.Context(), level, "access", append([]any{"name", id.Name, "role", id.Role, "needs", needs, "method", r.Method, "path", r.URL.Path, "from", r.RemoteAddr}, about...)...)
+
+	attrs := []any{
+		"name", id.Name, "role", id.Role, "needs", needs,
+		"method", r.Method, "path", r.URL.Path, "from", r.RemoteAddr,
+	}
+	s.cfg.Log.Log(r.Context(), level, "access", append(attrs, about...)...)
 }
 
 // bearerToken returns the token in the header Authorization, or "".
@@ -100,7 +111,10 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 		credential = s.cfg.Access.SessionOf(r)
 	}
 	if credential == "" {
-		return id, unauthorized("This request has no %v token. An operator of the region can give you one: send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. `bizra token` makes reader tokens with a key that the node lists.", role)
+		return id, unauthorized("This request has no %v token. An operator of the region can give you one: "+
+			"send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. "+
+			"`bizra token` makes reader tokens with a key that the node lists.",
+			role)
 	}
 
 	key, err := wire.CheckReaderToken(credential, s.cfg.Origin, time.Now())
@@ -108,17 +122,26 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	case err == nil && slices.Contains(*s.readers.Load(), key):
 		return access.Identity{Name: fmt.Sprintf("key %x", key[:4]), Role: access.Reader}, nil
 	case err == nil:
-		return id, failf(http.StatusForbidden, "This node does not list reader key %x; ask the region's operators to add it.", key)
+		return id, failf(http.StatusForbidden,
+			"This node does not list reader key %x; ask the region's operators to add it.",
+			key)
 	case s.cfg.Access == nil:
-		return id, unauthorized("The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.", err, s.cfg.Origin)
+		return id, unauthorized(
+			"The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.",
+			err, s.cfg.Origin)
 	}
 
 	id, err = s.cfg.Access.Identify(r.Context(), credential)
 	if errors.Is(err, access.ErrProvider) {
-		return id, &Unavailable{Reason: "This token cannot be checked now, because the OpenID provider does not answer", Err: err}
+		return id, &Unavailable{
+			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
+			Err:    err,
+		}
 	}
 	if err != nil {
-		return id, unauthorized("The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.", err)
+		return id, unauthorized(
+			"The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.",
+			err)
 	}
 	return id, nil
 }
@@ -130,7 +153,8 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 func (s *Server) checkHost(r *http.Request) error {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 	name := (&url.URL{Host: r.Host}).Hostname()
-	if r.TLS != nil || local == nil || !local.IP.IsLoopback() || name == "" || name == "localhost" || net.ParseIP(name) != nil {
+	plainLoopback := r.TLS == nil && local != nil && local.IP.IsLoopback()
+	if !plainLoopback || name == "" || name == "localhost" || net.ParseIP(name) != nil {
 		return nil
 	}
 	if s.cfg.Access != nil && s.cfg.Access.IsPublicHost(name) {
@@ -139,7 +163,10 @@ func (s *Server) checkHost(r *http.Request) error {
 	if _, err := s.identify(r, access.Agent); err == nil || errors.Is(err, access.ErrProvider) {
 		return err
 	}
-	return failf(http.StatusForbidden, "This node answers the users of this machine, but not web sites: open it as http://%v. A proxy on this machine must send that address as Host.", local)
+	return failf(http.StatusForbidden,
+		"This node answers the users of this machine, but not web sites: open it as http://%v. "+
+			"A proxy on this machine must send that address as Host.",
+		local)
 }
 
 func unauthorized(format string, args ...any) *failure {
@@ -168,7 +195,10 @@ func (s *Server) take(sender string) error {
 	}
 
 	s.metrics.turned.WithLabelValues(turnedRate).Inc()
-	f := failf(http.StatusTooManyRequests, "This node accepts %d requests a second from %s. Send the same request again after the time in Retry-After, or send several proofs in one request.", s.cfg.RequestsPerSecond, sender)
+	f := failf(http.StatusTooManyRequests,
+		"This node accepts %d requests a second from %s. Send the same request again after the time in Retry-After, "+
+			"or send several proofs in one request.",
+		s.cfg.RequestsPerSecond, sender)
 	f.retryAfter = wait
 	return f
 }

@@ -50,7 +50,7 @@ func TestRequestRate(t *testing.T) {
 
 		for _, other := range []string{"192.0.2.2", "2001:db8::1"} {
 			if w := from(other); w.Code != http.StatusOK {
-				t.Errorf("%s: %d", other, w.Code)
+				t.Errorf("request from %s: %d, want 200", other, w.Code)
 			}
 		}
 

@@ -40,15 +40,25 @@ type route struct {
 
 func get(role access.Role, path, about string, answer any, h handler, params ...param) route {
 	return route{
-		role: role, method: http.MethodGet, path: path, about: about,
-		gives: inJSON(answer), handle: h, params: params,
+		role:   role,
+		method: http.MethodGet,
+		path:   path,
+		about:  about,
+		gives:  inJSON(answer),
+		handle: h,
+		params: params,
 	}
 }
 
 func post(role access.Role, path, about string, body, answer any, h handler) route {
 	return route{
-		role: role, method: http.MethodPost, path: path, about: about,
-		takes: inJSON(body), gives: inJSON(answer), handle: h,
+		role:   role,
+		method: http.MethodPost,
+		path:   path,
+		about:  about,
+		takes:  inJSON(body),
+		gives:  inJSON(answer),
+		handle: h,
 	}.
 		or(http.StatusRequestTimeout, http.StatusRequestEntityTooLarge, http.StatusUnsupportedMediaType)
 }
@@ -175,14 +185,15 @@ func (rt *route) read(r *http.Request) (args, error) {
 		}
 	}
 
-	a := make(args, len(rt.params))
+	parsed := make(args, len(rt.params))
 	for i := range rt.params {
 		p := &rt.params[i]
 		value := r.PathValue(p.name)
 		given := true
 		switch p.in {
 		case inQuery:
-			value, given = query.Get(p.name), query.Has(p.name)
+			value = query.Get(p.name)
+			given = query.Has(p.name)
 		case inHeader:
 			value = r.Header.Get(p.name)
 			given = value != ""
@@ -190,7 +201,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 
 		if !given {
 			if p.otherwise != "" {
-				a[p.name] = p.otherwise
+				parsed[p.name] = p.otherwise
 			}
 			continue
 		}
@@ -199,10 +210,10 @@ func (rt *route) read(r *http.Request) (args, error) {
 			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.",
 				format.Clip(value, 80), p.name, must)
 		}
-		a[p.name] = value
+		parsed[p.name] = value
 	}
 
-	return a, nil
+	return parsed, nil
 }
 
 func (rt *route) known() string {

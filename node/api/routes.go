@@ -89,7 +89,8 @@ func consistency() param {
 		name:      consistencyParam,
 		choices:   []string{string(Linearizable), string(Stale)},
 		otherwise: string(Linearizable),
-		about:     "`linearizable` includes everything that was acknowledged before the request; `stale` reads what this node has, and needs no leader",
+		about: "`linearizable` includes everything that was acknowledged before the request; " +
+			"`stale` reads what this node has, and needs no leader",
 	}
 }
 
@@ -101,7 +102,8 @@ func waiting(first param) []param {
 			in:      inQuery,
 			name:    waitParam,
 			choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
-			about:   "Wait until the proof has this finality, or until `timeout` has passed. With `root`, a bundle leads to the root of the tree",
+			about: "Wait until the proof has this finality, or until `timeout` has passed. " +
+				"With `root`, a bundle leads to the root of the tree",
 		},
 		{
 			in:      inQuery,
@@ -140,7 +142,8 @@ func (s *Server) sections() []section {
 }
 
 func (s *Server) proofRoutes() []route {
-	submit := post(access.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line", oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
+	submit := post(access.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
+		oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
 	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
 	submit.gives[wire.MediaNDJSON] = oneOf{wire.Receipt{}, form("packed"), wire.Problem{}}
@@ -153,10 +156,18 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get(access.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict),
-		read(s, access.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
-		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
-		get(access.Reader, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
+		get(access.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt,
+			waiting(proofID())...).
+			or(http.StatusNotFound, http.StatusConflict),
+		read(s, access.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
+			inclusion, proofID()).
+			or(http.StatusNotFound),
+		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
+			s.bundle, waiting(proofID())...).
+			or(http.StatusNotFound, http.StatusConflict).showing(),
+		get(access.Reader, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
+			s.texts, proofID(), consistency()).
+			or(http.StatusNotFound),
 	}
 }
 
@@ -166,21 +177,39 @@ func (s *Server) sessionRoutes() []route {
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
 		read(s, access.Agent, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
-		read(s, access.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession, session).or(http.StatusNotFound),
-		get(access.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{}, s.history,
-			session, number(fromParam, "Number of the first step", numberMax), pageLimit(), consistency()).or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/sessions/{id}/trace", "Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
-			session, number(beforeParam, "Index of the entry at which a page of the graph begins", numberMax)).or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline", form("bundle"), s.sessionBundle, waiting(session)...).
+		read(s, access.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession,
+			session).
+			or(http.StatusNotFound),
+		get(access.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{},
+			s.history,
+			session, number(fromParam, "Number of the first step", numberMax), pageLimit(),
+			consistency()).
+			or(http.StatusNotFound).showing(),
+		get(access.Agent, "/v1/sessions/{id}/trace",
+			"Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
+			session,
+			number(beforeParam, "Index of the entry at which a page of the graph begins",
+				numberMax)).
+			or(http.StatusNotFound).showing(),
+		get(access.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline",
+			form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
 		read(s, access.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
-		read(s, access.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent, agent).or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first", approvals, agent),
+		read(s, access.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
+			agent).
+			or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
+			approvals, agent),
 		s.spendingRoute(),
-		get(access.Agent, "/v1/patterns", "List the patterns that this node keeps, first those that most children report", wire.Patterns{}, s.patterns,
-			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"), filter("name", "Only patterns of this name"),
+		get(access.Agent, "/v1/patterns",
+			"List the patterns that this node keeps, first those that most children report", wire.Patterns{},
+			s.patterns,
+			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"),
+			filter("name", "Only patterns of this name"),
 			number(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
-		get(access.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{}, s.pattern, digestID("the envelope that elevated a pattern")).or(http.StatusNotFound),
+		get(access.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{},
+			s.pattern, digestID("the envelope that elevated a pattern")).
+			or(http.StatusNotFound),
 	}
 }
 
@@ -189,7 +218,12 @@ func (s *Server) activityRoutes() []route {
 		{in: inQuery, name: sinceParam, date: true, about: "Only calls that ran from this time on"},
 		{in: inQuery, name: untilParam, date: true, about: "Only calls that ran before this time"},
 	}
-	filters := append(slices.Clip(times), param{in: inQuery, name: "decision", choices: wire.CallDecisions(), about: "Only calls with this decision"},
+	filters := append(slices.Clip(times), param{
+		in:      inQuery,
+		name:    "decision",
+		choices: wire.CallDecisions(),
+		about:   "Only calls with this decision",
+	},
 		param{
 			in:    inQuery,
 			name:  recordedParam,
@@ -210,49 +244,80 @@ func (s *Server) activityRoutes() []route {
 		filters = append(filters, param{in: inQuery, name: f[0], about: f[1]})
 	}
 
-	page := append(slices.Clip(filters), number(beforeParam, "Only calls that ran before the one with this number", numberMax),
-		number(afterParam, "Only calls with a greater number, in the order in which they were recorded", numberMax), pageLimit())
+	page := append(slices.Clip(filters),
+		number(beforeParam, "Only calls that ran before the one with this number", numberMax),
+		number(afterParam, "Only calls with a greater number, in the order in which they were recorded", numberMax),
+		pageLimit())
 	step := timeStep()
 	return []route{
-		get(access.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls, page...).or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{}, s.callingAgents, filters...).or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{}, s.callCounts, append(slices.Clip(times), step)...).or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/scores", "Average the FATE scores, belief and SNR of accepted calls by time", averageScores{}, s.averageScores, append(slices.Clip(times), step)...).or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/models", "Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{}, s.models).or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call, id("Index of the call's entry")).or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls,
+			page...).
+			or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{},
+			s.callingAgents, filters...).
+			or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
+			s.callCounts, append(slices.Clip(times), step)...).
+			or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/scores", "Average the FATE scores, belief and SNR of accepted calls by time",
+			averageScores{}, s.averageScores, append(slices.Clip(times), step)...).
+			or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/models",
+			"Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{},
+			s.models).
+			or(http.StatusNotFound),
+		get(access.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
+			id("Index of the call's entry")).
+			or(http.StatusNotFound),
 	}
 }
 
 func (s *Server) marketRoutes() []route {
 	return []route{
-		read(s, access.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices", marketNow).or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(), pageLimit()),
-		read(s, access.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued", licenses,
+		read(s, access.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
+			marketNow).
+			or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(),
+			pageLimit()),
+		read(s, access.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder,
+			id("The owner")).
+			or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued",
+			licenses,
 			number(fromParam, "Number of the first license", numberMax), pageLimit()),
-		read(s, access.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense, like(id("Number of the license"), licensePattern, "the number of a license")).or(http.StatusNotFound),
+		read(s, access.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense,
+			like(id("Number of the license"), licensePattern, "the number of a license")).
+			or(http.StatusNotFound),
 		read(s, access.Agent, "/v1/market/epochs", "List the settlements, newest first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
 }
 
 func (s *Server) ruleRoutes() []route {
-	adopt := post(access.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document", wire.Adoption{}, wire.Receipt{}, s.adopt)
+	adopt := post(access.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document",
+		wire.Adoption{}, wire.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
 		read(s, access.Anybody, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
 		read(s, access.Agent, "/v1/federation", "Get the federation document in force", federation),
-		ask(s, access.Agent, "/v1/federation/status", "Get the proposed federation documents, and the progress of the regions in choosing one", s.backend.FederationStatus),
+		ask(s, access.Agent, "/v1/federation/status",
+			"Get the proposed federation documents, and the progress of the regions in choosing one",
+			s.backend.FederationStatus),
 		adopt,
-		get(access.Agent, "/v1/documents/{id}", "Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{}, s.document, digestID("a federation document")).or(http.StatusNotFound),
+		get(access.Agent, "/v1/documents/{id}",
+			"Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{},
+			s.document, digestID("a federation document")).
+			or(http.StatusNotFound),
 	}
 }
 
 func (s *Server) ledgerRoutes() []route {
 	return []route{
 		read(s, access.Agent, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
-			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64), limit(wire.CertificatesMax, wire.CertificatesMax)),
-		get(access.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry", wire.EntryTexts{}, s.entryTexts,
+			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64),
+			limit(wire.CertificatesMax, wire.CertificatesMax)),
+		get(access.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
+			wire.EntryTexts{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()),
 		{
 			method: http.MethodPost,
@@ -262,23 +327,43 @@ func (s *Server) ledgerRoutes() []route {
 			gives:  inJSON(struct{}{}),
 			handle: s.backedUp,
 		},
-		get(access.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "", s.checkpoint).as(mediaNote).or(http.StatusNotFound),
-		get(access.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.hashTile,
-			param{in: inPath, name: "path", about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`"}).as(mediaTile).or(http.StatusNotFound),
-		get(access.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it", []byte{}, s.entryTile,
-			param{in: inPath, name: "path", about: "`<number>[.p/<width>]`, such as `x001/067`"}).as(mediaTile).or(http.StatusNotFound),
+		get(access.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "",
+			s.checkpoint).
+			as(mediaNote).or(http.StatusNotFound),
+		get(access.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{},
+			s.hashTile,
+			param{
+				in:    inPath,
+				name:  "path",
+				about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
+			}).
+			as(mediaTile).or(http.StatusNotFound),
+		get(access.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it",
+			[]byte{}, s.entryTile,
+			param{
+				in:    inPath,
+				name:  "path",
+				about: "`<number>[.p/<width>]`, such as `x001/067`",
+			}).
+			as(mediaTile).or(http.StatusNotFound),
 	}
 }
 
 func (s *Server) nodeRoutes() []route {
 	metrics := promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{
-		Registry: s.cfg.Registry, MaxRequestsInFlight: 4, Timeout: requestTimeout,
-		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelError), ErrorHandling: promhttp.ContinueOnError,
+		Registry:            s.cfg.Registry,
+		MaxRequestsInFlight: 4,
+		Timeout:             requestTimeout,
+		ErrorLog:            slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelError),
+		ErrorHandling:       promhttp.ContinueOnError,
 	})
 	return []route{
 		{
-			method: http.MethodGet, path: "/v1/events",
-			role: access.Agent, about: "Follow events as they happen", serve: s.events,
+			method: http.MethodGet,
+			path:   "/v1/events",
+			role:   access.Agent,
+			about:  "Follow events as they happen",
+			serve:  s.events,
 			gives: map[string]any{wire.MediaEvents: events{
 				wire.EventReceipt:     wire.Receipt{},
 				wire.EventCertificate: wire.CertificateEvent{},
@@ -287,7 +372,8 @@ func (s *Server) nodeRoutes() []route {
 				wire.EventRestored:    wire.Restored{},
 			}},
 			params: []param{
-				number(fromParam, "Index of the first receipt; without it, the stream begins with the next one", math.MaxInt64),
+				number(fromParam, "Index of the first receipt; without it, the stream begins with the next one",
+					math.MaxInt64),
 				{
 					in:      inQuery,
 					name:    kindsParam,
@@ -304,9 +390,13 @@ func (s *Server) nodeRoutes() []route {
 				},
 			},
 		},
-		ask(s, access.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
+		ask(s, access.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions",
+			s.backend.Status),
 		ask(s, access.Agent, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
-		get(access.Agent, "/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
+		get(access.Agent, "/v1/network",
+			"Get the regions with their newest certificates, the nodes of this region, and rates and latencies of "+
+				"the last hour",
+			&wire.Network{},
 			func(r *http.Request, a args) (*reply, error) {
 				return s.work(r.Context(), func(context.Context) (*reply, error) {
 					return jsonReply(s.backend.Network(a["only"] != ""), nil)
@@ -317,8 +407,12 @@ func (s *Server) nodeRoutes() []route {
 				choices: []string{"samples"},
 				about:   "Leave the lists of regions and nodes empty",
 			}),
-		read(s, access.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints", evidence, id("Name of the region")).or(http.StatusNotFound),
-		ask(s, access.Agent, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
+		read(s, access.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints",
+			evidence, id("Name of the region")).
+			or(http.StatusNotFound),
+		ask(s, access.Agent, "/v1/reachability",
+			"Test which voters of the region this node can connect to, and which can connect to it",
+			s.backend.Reachability),
 		get(access.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
 		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready),
 		{

@@ -55,30 +55,32 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		return nil, fmt.Errorf("api: register metrics: %w", err)
 	}
 
-	s := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
-	s.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
-	s.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies", m.turned.WithLabelValues(turnedBodies))
-	s.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
-	s.waits, s.streams = newPlaces(m, turnedWaits, cfg.WaitsMax), newPlaces(m, turnedStreams, cfg.StreamsMax)
-	s.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
-	s.looking = make(chan struct{}, looksMax)
-	s.stopping = make(chan struct{})
-	s.stop = sync.OnceFunc(func() { close(s.stopping) })
-	s.readers.Store(&cfg.Readers)
-	s.recalls.byOwner = map[string]int{}
+	server := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
+	server.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
+	server.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies",
+		m.turned.WithLabelValues(turnedBodies))
+	server.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
+	server.waits = newPlaces(m, turnedWaits, cfg.WaitsMax)
+	server.streams = newPlaces(m, turnedStreams, cfg.StreamsMax)
+	server.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
+	server.looking = make(chan struct{}, looksMax)
+	server.stopping = make(chan struct{})
+	server.stop = sync.OnceFunc(func() { close(server.stopping) })
+	server.readers.Store(&cfg.Readers)
+	server.recalls.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
-		s.limiter = access.NewLimiter(cfg.RequestsPerSecond)
+		server.limiter = access.NewLimiter(cfg.RequestsPerSecond)
 	}
 
-	mux, err := s.handler()
+	mux, err := server.handler()
 	if err != nil {
 		return nil, err
 	}
-	if err := s.addPages(mux); err != nil {
+	if err := server.addPages(mux); err != nil {
 		return nil, fmt.Errorf("api: make the pages: %w", err)
 	}
 
-	s.http = &http.Server{
+	server.http = &http.Server{
 		Handler:           mux,
 		ReadHeaderTimeout: readHeaderTimeout,
 		ReadTimeout:       readTimeout,
@@ -86,11 +88,11 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		IdleTimeout:       idleTimeout,
 		ConnContext:       connContext,
 		MaxHeaderBytes:    HeaderBytesMax - headerSlackBytes,
-		ConnState:         s.conns.Note,
+		ConnState:         server.conns.Note,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 
-	return s, nil
+	return server, nil
 }
 
 func connContext(ctx context.Context, c net.Conn) context.Context {
@@ -184,7 +186,10 @@ var versionPath = regexp.MustCompile(`^/v[0-9]+(/|$)`)
 // unknown handles paths without a route.
 func (s *Server) unknown(r *http.Request, _ args) (*reply, error) {
 	if other := versionPath.FindString(r.URL.Path); other != "" && other != "/v1" && other != "/v1/" {
-		return nil, failf(http.StatusNotFound, "This node supports version 1 of the API, whose paths begin with /v1/. A newer release may support others.")
+		return nil, failf(http.StatusNotFound,
+			"This node supports version 1 of the API, whose paths begin with /v1/. A newer release may support others.")
 	}
-	return nil, failf(http.StatusNotFound, "There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.", format.Clip(r.URL.Path, 80))
+	return nil, failf(http.StatusNotFound,
+		"There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.",
+		format.Clip(r.URL.Path, 80))
 }

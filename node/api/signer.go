@@ -111,11 +111,17 @@ func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string
 			return err
 		}
 		approver, err := v.activeAgent(signer)
-		if err == nil && (laptop.Approver || laptop.SelfRegistered || !approver.Approver || approver.Owner != laptop.Owner) {
-			err = fsm.ErrNotFound
-		}
 		id = laptop.ID
-		return err
+		if err != nil {
+			return err
+		}
+
+		isPlainAgent := !laptop.Approver && !laptop.SelfRegistered
+		isOwnersApprover := approver.Approver && approver.Owner == laptop.Owner
+		if !isPlainAgent || !isOwnersApprover {
+			return fsm.ErrNotFound
+		}
+		return nil
 	})
 	return id, err
 }

@@ -16,8 +16,15 @@ import (
 const agentsParam = "agents"
 
 func (s *Server) spendingRoute() route {
-	return get(access.Agent, "/v1/spending", "List what owners have spent on models, by day, with the limits; an agent sees only its own owner", wire.Spending{}, s.spending,
-		param{in: inQuery, name: agentsParam, about: "Only the owners of the first 1,000 agents whose ids begin with this, on one page, with the sums of these agents"},
+	return get(access.Agent, "/v1/spending",
+		"List what owners have spent on models, by day, with the limits; an agent sees only its own owner",
+		wire.Spending{}, s.spending,
+		param{
+			in:   inQuery,
+			name: agentsParam,
+			about: "Only the owners of the first 1,000 agents whose ids begin with this, on one page, " +
+				"with the sums of these agents",
+		},
 		after(), pageLimit(), consistency()).showing()
 }
 
@@ -67,7 +74,8 @@ func (v view) visibleOwner(r *http.Request) (string, error) {
 		}
 	}
 
-	return "", who.refusal("Only readers and an owner's agents may see what it has spent. An agent proves its key with a token of `bizra token --key FILE`.")
+	return "", who.refusal("Only readers and an owner's agents may see what it has spent. " +
+		"An agent proves its key with a token of `bizra token --key FILE`.")
 }
 
 // maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must
@@ -103,7 +111,8 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 
 	owners := []wire.OwnerSpending{}
 	for _, a := range agents {
-		if !strings.HasPrefix(a.ID, prefix) || only != "" && a.Payer() != only {
+		otherPayer := only != "" && a.Payer() != only
+		if !strings.HasPrefix(a.ID, prefix) || otherPayer {
 			continue
 		}
 

@@ -52,7 +52,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		if w.Code != http.StatusUnauthorized && w.Code != http.StatusForbidden {
 			var page wire.Spending
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != http.StatusOK {
-				t.Fatalf("%s: %d %s", c.query, w.Code, w.Body)
+				t.Fatalf("spending with %s: %d %s, want 200 and a page", c.query, w.Code, w.Body)
 			}
 			got = spendingInWords(&page)
 		}

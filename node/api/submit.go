@@ -67,11 +67,14 @@ func (s *Server) submitBody(r *http.Request) (*reply, error) {
 // bodyMedia returns the media type of the body. The default is one JSON object.
 func bodyMedia(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
-		return "", failf(http.StatusUnsupportedMediaType, "Content-Encoding %q is not supported; send the body without compression.", format.Clip(enc, 32))
+		return "", failf(http.StatusUnsupportedMediaType,
+			"Content-Encoding %q is not supported; send the body without compression.",
+			format.Clip(enc, 32))
 	}
 
 	given := r.Header.Values("Content-Type")
-	if len(given) == 0 || len(given) == 1 && given[0] == "" {
+	blank := len(given) == 1 && given[0] == ""
+	if len(given) == 0 || blank {
 		return wire.MediaJSON, nil
 	}
 
@@ -87,7 +90,8 @@ func bodyMedia(r *http.Request) (string, error) {
 	}
 
 	return "", failf(http.StatusUnsupportedMediaType,
-		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: -H 'Content-Type: %s' --data-binary @FILE).",
+		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: "+
+			"-H 'Content-Type: %s' --data-binary @FILE).",
 		format.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
 
@@ -132,13 +136,7 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 	}()
 	for {
 		if len(body) == cap(body) {
-			grown := min(max(2*int64(cap(body)), firstReadBytes), limit+1)
-			if len(body) > 0 {
-				grown = max(grown, min(freeBodyBytes, limit+1)) // saves copies, and takes nothing from others
-			}
-			if r.ContentLength >= int64(len(body)) {
-				grown = min(grown, r.ContentLength+1) // one more byte to detect the end
-			}
+			grown := nextCapacity(int64(len(body)), r.ContentLength, limit)
 			if grown > allowed {
 				release, err := s.bodies.take(r.Context(), grown-allowed)
 				if err != nil {
@@ -154,21 +152,34 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 		connlimit.Receiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
-		if int64(len(body)) > limit {
+		switch {
+		case int64(len(body)) > limit:
 			return nil, nil, tooLarge(limit)
-		}
-		if errors.Is(err, io.EOF) {
+		case errors.Is(err, io.EOF):
 			connlimit.Busy(r)
 			return body, give, nil
-		}
-		if err != nil {
+		case err != nil:
 			return nil, nil, badBody(err)
 		}
 	}
 }
 
+// nextCapacity returns the size to which a full buffer grows, in bytes. contentLength is -1 if it is unknown.
+func nextCapacity(size, contentLength, limit int64) int64 {
+	grown := min(max(2*size, firstReadBytes), limit+1)
+	if size > 0 {
+		grown = max(grown, min(freeBodyBytes, limit+1)) // saves copies, and takes nothing from others
+	}
+	if contentLength >= size {
+		grown = min(grown, contentLength+1) // one more byte to detect the end
+	}
+	return grown
+}
+
 func tooLarge(limit int64) *failure {
-	return failf(http.StatusRequestEntityTooLarge, "The body has more than %d bytes. An envelope with its texts may have %d bytes, and a request with several proofs may have %d proofs and %d bytes: split it into several requests.",
+	return failf(http.StatusRequestEntityTooLarge,
+		"The body has more than %d bytes. An envelope with its texts may have %d bytes, and a request with several "+
+			"proofs may have %d proofs and %d bytes: split it into several requests.",
 		limit, detached.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
 }
 
@@ -267,7 +278,8 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 	proof, hasProof := o.Any("proof")
 	doc, hasDocument := o.Any("document")
 	if !hasProof || !hasDocument || proof.Kind() != pci.ObjectKind || doc.Kind() != pci.ObjectKind {
-		o.Fault(`an adoption is {"document": …, "proof": …}: the federation document and the envelope that adopts it, both objects`)
+		o.Fault(`an adoption is {"document": …, "proof": …}: ` +
+			`the federation document and the envelope that adopts it, both objects`)
 	}
 	if err := o.Done(); err != nil {
 		return nil, nil, err
@@ -339,7 +351,10 @@ func checkLine(line []byte) error {
 // checkSecrets refuses credentials in plain text, because every region stores the envelope for ever.
 func checkSecrets(envelope []byte) *pci.Reject {
 	if found := secret.Find(string(envelope)); len(found) > 0 {
-		return pci.Rejectf(pci.RejectSchema, "The proof contains a credential in plain text (%s), and the region would store it for ever. Leave it out, or send its digest instead.", found[0].Kind)
+		return pci.Rejectf(pci.RejectSchema,
+			"The proof contains a credential in plain text (%s), and the region would store it for ever. "+
+				"Leave it out, or send its digest instead.",
+			found[0].Kind)
 	}
 	return nil
 }
@@ -397,7 +412,9 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 }
 
 func tooManyLines(n int) *failure {
-	return failf(http.StatusRequestEntityTooLarge, "The body has %d lines, and at most %d are allowed: split it into several requests.", n, wire.BatchLinesMax)
+	return failf(http.StatusRequestEntityTooLarge,
+		"The body has %d lines, and at most %d are allowed: split it into several requests.",
+		n, wire.BatchLinesMax)
 }
 
 const receiptUsualBytes = 768

@@ -136,7 +136,7 @@ func TestBackendErrors(t *testing.T) {
 			for range 2 { // a second time: the slot was given back
 				w := call(s, "POST", "/v1/proofs", "{}")
 				if p := recorded(t, w, 500); p.Code == nil || *p.Code != pci.RejectInternalError {
-					t.Errorf("%s: %+v", name, p)
+					t.Errorf("submit with %s: %+v, want an internal error", name, p)
 				}
 			}
 			if got := counter(t, reg, "bizra_http_panics_total"); (got == 2) != (name == "panic") {
@@ -266,7 +266,7 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 		w := call(s, "POST", "/v1/proofs", body, "Content-Type", client.MediaJSON)
 		var r client.Receipt
 		if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != 200 || r.Digest != hexOf(env.Digest()) {
-			t.Errorf("%s: %d %s", name, w.Code, w.Body)
+			t.Errorf("submit %s: %d %s, want 200 and the proof's receipt", name, w.Code, w.Body)
 		}
 	}
 }
@@ -305,7 +305,7 @@ func TestLines(t *testing.T) {
 
 		w := call(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", client.MediaNDJSON)
 		if w.Code != 200 || w.Header().Get("Content-Type") != client.MediaNDJSON {
-			t.Fatalf("%d %s", w.Code, w.Body)
+			t.Fatalf("submit a batch: got %d %s, want 200 and NDJSON", w.Code, w.Body)
 		}
 
 		got := strings.Split(strings.TrimSuffix(w.Body.String(), "\n"), "\n")

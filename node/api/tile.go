@@ -37,7 +37,9 @@ func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 			return nil, fmt.Errorf("read the checkpoint: %w", err)
 		}
 		if seal == nil {
-			return nil, failf(http.StatusNotFound, "The region has no certificate yet. It gets the first one when a quorum of the federation's regions has cosigned a checkpoint; /v1/status shows which regions have not voted.")
+			return nil, failf(http.StatusNotFound,
+				"The region has no certificate yet. It gets the first one when a quorum of the federation's regions "+
+					"has cosigned a checkpoint; /v1/status shows which regions have not voted.")
 		}
 		note = certificate.WithWitnesses(note, s.backend.Witnessed(seal.Body())...)
 		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cached(cacheRevalidate)}, nil
@@ -84,7 +86,10 @@ func parseTile(path string) (tlog.Tile, error) {
 	t, err := torchwood.ParseTilePath(path)
 	// The parser also accepts tile/data/, another standard's name for bundles.
 	if err != nil || torchwood.TilePath(t) != path {
-		return t, failf(http.StatusNotFound, "%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and /tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.", format.Clip("/"+path, 80))
+		return t, failf(http.StatusNotFound,
+			"%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and "+
+				"/tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.",
+			format.Clip("/"+path, 80))
 	}
 	return t, nil
 }
@@ -92,7 +97,9 @@ func parseTile(path string) (tlog.Tile, error) {
 func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, error) {
 	data, err := v.Ledger().Tile(t)
 	if errors.Is(err, ledger.ErrOutOfRange) {
-		return nil, failf(http.StatusNotFound, "The ledger on this node has %d entries, which are too few for this tile.", v.size)
+		return nil, failf(http.StatusNotFound,
+			"The ledger on this node has %d entries, which are too few for this tile.",
+			v.size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read a tile: %w", err)

@@ -66,7 +66,7 @@ func TestCheckpoint(t *testing.T) {
 	s, _ := newServer(t, f, api.Config{})
 	w := call(s, "GET", "/checkpoint", "")
 	if w.Code != 200 || w.Header().Get("Content-Type") != "text/plain; charset=utf-8" || w.Header().Get("Cache-Control") != "no-cache" {
-		t.Fatalf("%d %v", w.Code, w.Header())
+		t.Fatalf("GET /checkpoint: got %d %v, want 200, plain text and no-cache", w.Code, w.Header())
 	}
 	if _, c, _, err := certificate.WithoutWitnesses(w.Body.Bytes(), r.Document()); err != nil || c.Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
 		t.Errorf("checkpoint %+v: %v", c, err)
@@ -171,7 +171,7 @@ func TestEntriesNeedReader(t *testing.T) {
 			w := call(s, "GET", "/tile/entries/000", "", "Authorization", tt.header)
 			if tt.status == 200 {
 				if w.Code != 200 {
-					t.Errorf("%s: %d %s", name, w.Code, w.Body)
+					t.Errorf("%s: %d %s, want 200", name, w.Code, w.Body)
 				}
 				continue
 			}

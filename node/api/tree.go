@@ -36,13 +36,24 @@ var errNotAtRoot = errors.New("not at the root")
 
 func (s *Server) treeRoutes() []route {
 	return []route{
-		get(access.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{}, s.tree, after(), pageLimit(), consistency()),
-		get(access.Anybody, "/v1/tree/{child}/{region}", "Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{}, s.link,
-			param{in: inPath, name: childParam, about: "Name under which the child is registered"}, param{in: inPath, name: regionParam, about: "A region of the child"},
+		get(access.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{},
+			s.tree, after(), pageLimit(), consistency()),
+		get(access.Anybody, "/v1/tree/{child}/{region}",
+			"Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{},
+			s.link,
+			param{in: inPath, name: childParam, about: "Name under which the child is registered"},
+			param{in: inPath, name: regionParam, about: "A region of the child"},
 			number(haveParam, "Only a chain that covers more of that region's entries than this", numberMax),
-			number(patternsParam, "1: also the patterns of this federation, and the IDs of those that the region has reported", 1),
-			like(param{in: inQuery, name: pendingParam, about: "Indexes of its earlier anchors that have no chain yet, separated by commas"}, pendingPattern,
-				fmt.Sprintf("at most %d numbers, separated by commas", wire.PendingAnchorsMax)), consistency()).or(http.StatusUnauthorized, http.StatusForbidden),
+			number(patternsParam,
+				"1: also the patterns of this federation, and the IDs of those that the region has reported", 1),
+			like(param{
+				in:    inQuery,
+				name:  pendingParam,
+				about: "Indexes of its earlier anchors that have no chain yet, separated by commas",
+			}, pendingPattern,
+				fmt.Sprintf("at most %d numbers, separated by commas",
+					wire.PendingAnchorsMax)), consistency()).
+			or(http.StatusUnauthorized, http.StatusForbidden),
 	}
 }
 
@@ -107,7 +118,9 @@ func anchorOf(a *fsm.Anchor) wire.Anchor {
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	key := s.provenKey(r)
 	if key == nil {
-		return nil, unauthorized("This request needs a reader token that the child's region has signed for %s with its cosign key. Check both clocks.", s.cfg.Origin)
+		return nil, unauthorized("This request needs a reader token that the child's region has signed for %s with "+
+			"its cosign key. Check both clocks.",
+			s.cfg.Origin)
 	}
 
 	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
@@ -133,16 +146,23 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	child, err := v.Child(name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
-		return nil, nil, failf(http.StatusForbidden, "No child %q is registered in region %s. An operator of that region registers it with `bizra child add`.", format.Clip(name, 64), v.Region())
+		return nil, nil, failf(http.StatusForbidden,
+			"No child %q is registered in region %s. An operator of that region registers it with `bizra child add`.",
+			format.Clip(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err
 	case child.Removed:
-		return nil, nil, failf(http.StatusForbidden, "An operator has removed the child %q. Register it under a new name with `bizra child add`, and set --parent-name.", name)
+		return nil, nil, failf(http.StatusForbidden,
+			"An operator has removed the child %q. Register it under a new name with `bizra child add`, "+
+				"and set --parent-name.",
+			name)
 	}
 
 	at := slices.IndexFunc(child.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })
 	if at < 0 || !v.IsChildKey(name, region, key) {
-		f := failf(http.StatusForbidden, "Version %d of the document of child %q does not list this cosign key for region %q. Check --parent-name. After a change of keys, a region that it lists must send the next document.",
+		f := failf(http.StatusForbidden,
+			"Version %d of the document of child %q does not list this cosign key for region %q. "+
+				"Check --parent-name. After a change of keys, a region that it lists must send the next document.",
 			child.Document, name, format.Clip(region, 64))
 		f.ChildDocument = child.Document
 		return nil, nil, f
@@ -176,7 +196,8 @@ func (v view) chainOf(
 
 	name, note, ok := fsm.ReadAnchor(e)
 	c, err := fsm.UnverifiedCheckpoint(note)
-	if !ok || err != nil || name != child || c.Origin != last.Origin || c.Size <= have {
+	anchorsChild := ok && err == nil && name == child
+	if !anchorsChild || c.Origin != last.Origin || c.Size <= have {
 		return nil, nil //nolint:nilerr // the child has named a wrong index
 	}
 

@@ -94,7 +94,9 @@ func (v view) mayShow(r *http.Request, index int64) error {
 		}
 	}
 
-	return who.refusal(fmt.Sprintf("Only readers and the agent that signed entry %d may see it. That agent proves its key with `bizra bundle --key FILE`, or with a token of `bizra token --key FILE`.", index))
+	return who.refusal(fmt.Sprintf("Only readers and the agent that signed entry %d may see it. "+
+		"That agent proves its key with `bizra bundle --key FILE`, or with a token of `bizra token --key FILE`.",
+		index))
 }
 
 // refusal returns the error for a sender that is neither a reader nor the right agent.

@@ -36,7 +36,8 @@ func (a args) waitFor() (*waitFor, error) {
 	w := &waitFor{finality: a[waitParam], timeout: wire.WaitMax}
 	if text, given := a[timeoutParam]; given {
 		if w.finality == "" {
-			return nil, failf(http.StatusBadRequest, "Query parameter timeout needs wait=committed, wait=attested or wait=root.")
+			return nil, failf(http.StatusBadRequest,
+				"Query parameter timeout needs wait=committed, wait=attested or wait=root.")
 		}
 		w.timeout, _ = time.ParseDuration(text) // the route has checked the format
 	}
@@ -49,11 +50,11 @@ type readFunc func(v view, w *waitFor) (x any, reached bool, err error)
 
 // readWaiting reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
 func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, error) {
-	w, err := a.waitFor()
+	wanted, err := a.waitFor()
 	if err != nil {
 		return nil, err
 	}
-	if w.finality != "" {
+	if wanted.finality != "" {
 		release, err := s.waits.take(r.Context())
 		if err != nil {
 			return nil, err
@@ -62,36 +63,38 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 	}
 
 	// The response must be sent before the connection's time limit.
-	ctx, cancel := context.WithTimeout(r.Context(), min(w.timeout, writeTimeout-requestTimeout))
+	ctx, cancel := context.WithTimeout(r.Context(), min(wanted.timeout, writeTimeout-requestTimeout))
 	defer cancel()
 
 	consistency := a.consistency()
 	from := s.workView
 	for {
 		changed := s.backend.Changed()
-		if err := s.findRoot(r.Context(), w); err != nil {
+		if err := s.findRoot(r.Context(), wanted); err != nil {
 			return nil, err
 		}
 
 		var reached bool
 
 		// Look once more after the timeout. The request's own context is still valid.
-		last := w.finality == "" || ctx.Err() != nil || s.draining.Load()
+		last := wanted.finality == "" || ctx.Err() != nil || s.draining.Load()
 		rep, err := from(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
-			x, done, err := read(v, w)
+			x, done, err := read(v, wanted)
 			reached = done
 			return jsonReply(x, err)
 		})
 
 		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotAttested) || errors.Is(err, errNotAtRoot)
-		if err == nil && reached || err != nil && !notYet || last {
+		succeeded := err == nil && reached
+		failedForGood := err != nil && !notYet
+		if succeeded || failedForGood || last {
 			return rep, err
 		}
 
 		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
 		consistency = Stale
 		from = s.lookAgain
-		if w.below != nil {
+		if wanted.below != nil {
 			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
 		} else {
 			s.pause(ctx, changed)

@@ -185,7 +185,7 @@ func TestSessionBundle(t *testing.T) {
 
 		f.move(func() { f.covers = 0 })
 		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
-			t.Errorf("%d %s", res.StatusCode, body)
+			t.Errorf("uncertified bundle: got %d %s, want 409 and the advice to wait", res.StatusCode, body)
 		}
 	})
 }
@@ -216,7 +216,7 @@ func TestWaitsAreBounded(t *testing.T) {
 		synctest.Wait()
 		res, body, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
 		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 waits") {
-			t.Errorf("%+v", p)
+			t.Errorf("wait over the limit: got %+v, want Retry-After and the limit of 2 waits", p)
 		}
 
 		res, body, _ = ask(t, l, "/metrics")
@@ -234,7 +234,7 @@ func TestWaitsAreBounded(t *testing.T) {
 
 		f.move(func() { f.covers = 8 })
 		if a, b := <-answers, <-answers; a != 200 || b != 200 {
-			t.Errorf("%d, %d", a, b)
+			t.Errorf("waits within the limit: got %d, %d, want 200 for both", a, b)
 		}
 
 		go wait()
@@ -262,14 +262,14 @@ func TestManyWaits(t *testing.T) {
 			f.move(func() {})
 			<-time.After(time.Second)
 			if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {
-				t.Errorf("%d %s", res.StatusCode, body)
+				t.Errorf("GET /v1/policy while others wait: got %d %s, want 200", res.StatusCode, body)
 			}
 		}
 
 		f.move(func() { f.covers = 8 })
 		for range waits {
 			if a := <-answers; a != client.FinalityAttested {
-				t.Errorf("%s", a)
+				t.Errorf("finality after waiting: got %s, want attested", a)
 			}
 		}
 	})
@@ -318,7 +318,7 @@ func TestShutdownAnswersWaits(t *testing.T) {
 			t.Error(err)
 		}
 		if a := <-answers; a.status != 200 || finalityOf(t, a.body) != "committed" {
-			t.Errorf("%d %s", a.status, a.body)
+			t.Errorf("the wait ended with %d %s, want 200 and committed", a.status, a.body)
 		}
 		if err := <-served; err != nil || time.Since(began) > time.Second {
 			t.Errorf("%v, after %v", err, time.Since(began))
@@ -335,7 +335,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 		w := call(s, "GET", fmt.Sprintf("/v1/certificates?after=%d&limit=3", after), "")
 		var page client.Certificates
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Certificates) > 3 {
-			t.Fatalf("%d %s: %v", w.Code, w.Body, err)
+			t.Fatalf("list certificates: got %d %s: %v, want 200 and at most 3", w.Code, w.Body, err)
 		}
 
 		for _, c := range page.Certificates {
@@ -360,7 +360,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 
 	w := call(s, "GET", "/v1/documents/"+knownDigest, "")
 	if w.Code != 200 || w.Body.String() != `{"version":3}` || w.Header().Get("Content-Type") != client.MediaJSON || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
-		t.Errorf("%d %s %v", w.Code, w.Body, w.Header())
+		t.Errorf("get a document: got %d %s %v, want 200 and version 3 as immutable JSON", w.Code, w.Body, w.Header())
 	}
 }
 
@@ -380,7 +380,7 @@ func TestPatterns(t *testing.T) {
 		w := call(s, "GET", fmt.Sprintf("/v1/patterns?region=a&limit=2&from=%d", from), "")
 		var page client.Patterns
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Patterns) > 2 {
-			t.Fatalf("%d %s: %v", w.Code, w.Body, err)
+			t.Fatalf("list patterns: got %d %s: %v, want 200 and at most 2", w.Code, w.Body, err)
 		}
 
 		for _, p := range page.Patterns {

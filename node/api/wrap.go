@@ -47,26 +47,27 @@ func (s *Server) wrap(rt *route) http.Handler {
 
 // respond writes the response. An error becomes a problem document, or leads a person to the login page.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
-	l, r := newLease(w, s.withSender(r))
-	defer l.end()
+	held, r := newLease(w, s.withSender(r))
+	defer held.end()
 
 	r, a, err := s.admit(r, rt)
 	var rep *reply
 	switch {
 	case err != nil:
 	case rt.serve != nil:
-		err = rt.serve(l, r, a)
+		err = rt.serve(held, r, a)
 	default:
 		rep, err = s.answer(r, id, rt, a)
 		if rep != nil && rep.release != nil {
 			defer rep.release()
 		}
-		err = cmp.Or(l.check(), err) // the handler may have waited
+		err = cmp.Or(held.check(), err) // the handler may have waited
 	}
 
 	if err != nil {
 		f := failed(err)
-		if rt.serve != nil && s.cfg.Access != nil && f.Status == http.StatusUnauthorized && strings.Contains(r.Header.Get("Accept"), "text/html") {
+		fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
+		if rt.serve != nil && s.cfg.Access != nil && f.Status == http.StatusUnauthorized && fromBrowser {
 			http.Redirect(w, r, access.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
 			return nil
 		}
@@ -77,12 +78,12 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	if rep == nil {
 		return nil // the route has written the response
 	}
-	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && l.held() {
+	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && held.held() {
 		rep.header = maps.Clone(rep.header)
 		rep.header["Cache-Control"] = "private" + rest // a proxy's cache would answer without a credential
 	}
 	if len(rep.body) > leaseWriteBytes {
-		w = l
+		w = held
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
@@ -137,7 +138,8 @@ func (s *Server) answer(r *http.Request, id string, rt *route, a args) (rep *rep
 			}
 			s.metrics.panics.Inc()
 			s.cfg.Log.Error("http request panicked", "id", id, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-			rep, err = nil, internal(fmt.Errorf("panic: %v", p))
+			rep = nil
+			err = internal(fmt.Errorf("panic: %v", p))
 		}
 	}()
 

@@ -82,7 +82,9 @@ func (a *Amendment) region(d *federation.Document) (*federation.Region, error) {
 	}
 	r, ok := d.Region(name)
 	if !ok {
-		return nil, usage.Errorf("--region %q: name the region whose operators or market change, one of the document's %d", name, len(d.Regions))
+		return nil, usage.Errorf(
+			"--region %q: name the region whose operators or market change, one of the document's %d",
+			name, len(d.Regions))
 	}
 	return r, nil
 }
@@ -92,18 +94,18 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 		return nil
 	}
 
-	r, err := a.region(d)
+	region, err := a.region(d)
 	if err != nil {
 		return err
 	}
 
 	for _, text := range a.RemoveOperators {
 		k, err := federation.ParseKey(text)
-		i := slices.Index(r.Operators, k)
+		i := slices.Index(region.Operators, k)
 		if err != nil || i < 0 {
-			return usage.Errorf("--remove-operator %q is not an operator of region %s", text, r.Name)
+			return usage.Errorf("--remove-operator %q is not an operator of region %s", text, region.Name)
 		}
-		r.Operators = slices.Delete(r.Operators, i, i+1)
+		region.Operators = slices.Delete(region.Operators, i, i+1)
 	}
 
 	for _, text := range a.AddOperators {
@@ -111,15 +113,15 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 		if err != nil {
 			return usage.Errorf("--add-operator %q: %w; `bizra keygen` prints it", text, err)
 		}
-		r.Operators = append(r.Operators, k)
+		region.Operators = append(region.Operators, k)
 	}
 
-	slices.SortFunc(r.Operators, federation.Key.Compare)
+	slices.SortFunc(region.Operators, federation.Key.Compare)
 	if a.OperatorsNeeded > 0 {
-		r.OperatorsNeeded = int64(a.OperatorsNeeded)
+		region.OperatorsNeeded = int64(a.OperatorsNeeded)
 	}
 	if a.RecoveryKey != "" {
-		if r.RecoveryKey, err = federation.ParseKey(a.RecoveryKey); err != nil {
+		if region.RecoveryKey, err = federation.ParseKey(a.RecoveryKey); err != nil {
 			return usage.Errorf("--recovery-key %q: %w; `bizra keygen` prints it", a.RecoveryKey, err)
 		}
 	}
@@ -136,7 +138,9 @@ func (a *Amendment) retire(d *federation.Document) error {
 				key, err = p2p.NodeKey(id)
 			}
 			if err != nil {
-				return usage.Errorf("--retire-node %q is not a founding voter, a peer ID or a node key: `bizra peers` lists the peer IDs", text)
+				return usage.Errorf("--retire-node %q is not a founding voter, a peer ID or a node key: "+
+					"`bizra peers` lists the peer IDs",
+					text)
 			}
 			if r, err = a.region(d); err != nil {
 				return err
@@ -156,7 +160,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 		return nil, nil
 	}
 
-	r, err := a.region(next)
+	region, err := a.region(next)
 	if err != nil {
 		return nil, err
 	}
@@ -172,17 +176,20 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 			return nil, err
 		}
 		if len(others) > 0 && !slices.Contains(others, path) {
-			return nil, usage.Errorf("--new-keys: %s is not for version %d of the document: name it %s to use its key, or choose another folder", others[0], next.Version, filepath.Base(path))
+			return nil, usage.Errorf("--new-keys: %s is not for version %d of the document: "+
+				"name it %s to use its key, or choose another folder",
+				others[0], next.Version, filepath.Base(path))
 		}
 
 		key, kind, err := newRegionKey(path)
 		if err != nil {
 			return nil, err
 		}
-		keys[i], files = key, append(files, KeyFile{path, kind})
+		keys[i] = key
+		files = append(files, KeyFile{path, kind})
 	}
 
-	next.SetKeys(r, keys[0], keys[1])
+	next.SetKeys(region, keys[0], keys[1])
 	return files, nil
 }
 
@@ -235,7 +242,8 @@ func (c *MarketChange) Apply(was *market.Rules) *market.Rules {
 	rules := *cmp.Or(was, &market.Rules{})
 	rules.Supply = *cmp.Or(c.Supply, &rules.Supply)
 	for _, o := range c.Offers {
-		rules.Capacity[o.Resource], rules.UnitPrice[o.Resource] = o.Units, o.Price
+		rules.Capacity[o.Resource] = o.Units
+		rules.UnitPrice[o.Resource] = o.Price
 		if o.Units == 0 {
 			rules.UnitPrice[o.Resource] = 0
 		}

@@ -79,7 +79,9 @@ func Open(name string, shape Shape, regions ...string) (*Federation, error) {
 // the one of the same name and begins a new ledger.
 func Extend(was *federation.Document, shape Shape, name string, replace bool) (*Federation, error) {
 	if _, known := was.Region(name); known != replace {
-		return nil, usage.Errorf("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(was.RegionNames(), ", "))
+		return nil, usage.Errorf(
+			"the document has the regions %s: choose a new name, or replace one of them with --replace",
+			strings.Join(was.RegionNames(), ", "))
 	}
 	next := was.Next()
 	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
@@ -107,7 +109,7 @@ func (s Shape) addTo(doc *federation.Document, generation int64, names []string)
 	return f, usage.Mark(doc.Check())
 }
 
-func (f *Federation) newRegion(s Shape, name string, generation int64) federation.Region {
+func (f *Federation) newRegion(shape Shape, name string, generation int64) federation.Region {
 	addKey := func(dir, name string) federation.Key {
 		key := newKey()
 		f.Keys[filepath.Join(dir, name+".key")] = key
@@ -116,32 +118,36 @@ func (f *Federation) newRegion(s Shape, name string, generation int64) federatio
 
 	logKey := newKey()
 	cosignKey := newKey()
-	r := federation.Region{
+	region := federation.Region{
 		Name:            name,
 		LogKey:          logKey.Public(),
 		CosignKey:       cosignKey.Public(),
-		OperatorsNeeded: int64(s.OperatorsNeeded),
+		OperatorsNeeded: int64(shape.OperatorsNeeded),
 		Generation:      generation,
-		Market:          s.Market,
+		Market:          shape.Market,
 	}
 
-	for i := range s.Operators {
+	for i := range shape.Operators {
 		file := name
-		if s.Operators > 1 {
+		if shape.Operators > 1 {
 			file = fmt.Sprintf("%s-%c", name, 'a'+i) // a letter, because nodes have numbers
 		}
-		r.Operators = append(r.Operators, addKey(DirOperators, file))
+		region.Operators = append(region.Operators, addKey(DirOperators, file))
 	}
 
-	slices.SortFunc(r.Operators, federation.Key.Compare)
-	if s.Recovery {
-		r.RecoveryKey = addKey(DirRecovery, name)
+	slices.SortFunc(region.Operators, federation.Key.Compare)
+	if shape.Recovery {
+		region.RecoveryKey = addKey(DirRecovery, name)
 	}
 
-	for i := range s.Voters {
+	for i := range shape.Voters {
 		voter := fmt.Sprintf("%s-%d", name, i+1)
 		key := newKey()
-		r.Voters = append(r.Voters, federation.Voter{Name: voter, NodeKey: key.Public(), Addresses: s.Addresses[voter]})
+		region.Voters = append(region.Voters, federation.Voter{
+			Name:      voter,
+			NodeKey:   key.Public(),
+			Addresses: shape.Addresses[voter],
+		})
 		keys := map[string]*pci.PrivateKey{
 			home.FileNodeKey: key,
 			home.KeyFile(home.FileLogKey, generation):    logKey,
@@ -156,7 +162,7 @@ func (f *Federation) newRegion(s Shape, name string, generation int64) federatio
 		})
 	}
 
-	return r
+	return region
 }
 
 // newKey returns a new key. Go's source of randomness never fails.
@@ -184,7 +190,8 @@ func (f *Federation) Write(dir string) error {
 				return err
 			}
 		}
-		return errors.Join(saveKeys(dir, f.Keys), userfile.WriteDocument(filepath.Join(dir, home.FileDocument), f.Document))
+		return errors.Join(saveKeys(dir, f.Keys),
+			userfile.WriteDocument(filepath.Join(dir, home.FileDocument), f.Document))
 	})
 }
 

@@ -21,7 +21,8 @@ func filesIn(dir string) ([]fs.DirEntry, error) {
 // IsUnused reports whether a folder is missing or empty.
 func IsUnused(dir string) bool {
 	files, err := filesIn(dir)
-	return errors.Is(err, fs.ErrNotExist) || err == nil && len(files) == 0
+	empty := err == nil && len(files) == 0
+	return errors.Is(err, fs.ErrNotExist) || empty
 }
 
 // FolderName returns the name of a folder, also of ".".

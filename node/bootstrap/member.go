@@ -32,9 +32,16 @@ func Invite(
 ) (inv p2p.Invitation, err error) {
 	for _, r := range d.Regions {
 		if r.IsOperator(operator.Public()) {
-			return p2p.SignInvitation(p2p.Invitation{Federation: d.Name, Region: r.Name, Node: nodeKey, Role: p2p.RoleMember, ExpiresMillis: time.Now().Add(valid).UnixMilli()}, operator)
+			return p2p.SignInvitation(p2p.Invitation{
+				Federation:    d.Name,
+				Region:        r.Name,
+				Node:          nodeKey,
+				Role:          p2p.RoleMember,
+				ExpiresMillis: time.Now().Add(valid).UnixMilli(),
+			}, operator)
 		}
 	}
-	return inv, fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: use the key of one that it lists, or the newest document, which is %s in the home of any node",
+	return inv, fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: "+
+		"use the key of one that it lists, or the newest document, which is %s in the home of any node",
 		federation.Key(operator.Public()), d.Version, d.Name, home.FileDocument)
 }

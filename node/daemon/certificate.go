@@ -42,7 +42,8 @@ func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			f.current = &fresh
 			f.content = content
 			if until := fresh.Leaf.NotAfter; time.Now().After(until) {
-				f.note("bizra: the certificate %s expired on %s, so clients refuse it: replace the file", f.cert, until.Format(time.DateOnly))
+				f.note("bizra: the certificate %s expired on %s, so clients refuse it: replace the file",
+					f.cert, until.Format(time.DateOnly))
 			}
 		}
 	}
@@ -76,7 +77,9 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 	f := &certificateFile{cert: o.tlsCert, key: o.tlsKey, note: o.Note}
 	if f.cert != "" && f.key != "" {
 		if strings.HasPrefix(o.http, "unix:") {
-			return nil, usage.Errorf("--http %s: a Unix socket has no TLS, because only this user can connect: remove --tls-cert and --tls-key", o.http)
+			return nil, usage.Errorf("--http %s: a Unix socket has no TLS, because only this user can connect: "+
+				"remove --tls-cert and --tls-key",
+				o.http)
 		}
 		if _, err := f.get(nil); err != nil {
 			return nil, usage.Errorf("--tls-cert, --tls-key: %w", err)
@@ -88,7 +91,9 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 		return nil, usage.Errorf("--tls-cert and --tls-key need each other: give both")
 	}
 	if !o.insecureHTTP && !StaysHere(o.http) {
-		return nil, usage.Errorf("--http %s: without TLS, others could read tokens and entries: give --tls-cert and --tls-key, or --insecure-http behind a proxy or in a private network", o.http)
+		return nil, usage.Errorf("--http %s: without TLS, others could read tokens and entries: "+
+			"give --tls-cert and --tls-key, or --insecure-http behind a proxy or in a private network",
+			o.http)
 	}
 	return nil, nil //nolint:nilnil // plain HTTP
 }

@@ -36,7 +36,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 
 	cfg.Home = o.home
 	if cfg.Home == "" && (len(o.join) == 0 || o.homeFrom != "") {
-		return cfg, usage.Errorf("--home is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
+		return cfg, usage.Errorf(
+			"--home is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
 	}
 
 	cfg.Listen = o.listen
@@ -86,12 +87,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		}
 	}
 
-	for _, text := range o.witness {
-		at := strings.LastIndex(text, "=http") // a key may end in '=' too
-		if at < 0 {
-			return cfg, usage.Errorf("--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example", text)
-		}
-		cfg.Witnesses = append(cfg.Witnesses, witness.Config{Key: text[:at], URL: text[at+1:]})
+	if cfg.Witnesses, err = o.witnesses(); err != nil {
+		return cfg, err
 	}
 
 	cfg.Parent = anchor.Parent{URLs: o.parent, Name: o.parentName, Interval: o.anchorInterval}
@@ -101,14 +98,32 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	return cfg, nil
 }
 
+// witnesses parses the values of --witness.
+func (o *Options) witnesses() (list []witness.Config, err error) {
+	for _, text := range o.witness {
+		at := strings.LastIndex(text, "=http") // a key may end in '=' too
+		if at < 0 {
+			return list, usage.Errorf(
+				"--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example",
+				text)
+		}
+		list = append(list, witness.Config{Key: text[:at], URL: text[at+1:]})
+	}
+
+	return list, nil
+}
+
 // embeddingEndpoint returns nil if no option names one.
 func (o *Options) embeddingEndpoint() (e *memory.Endpoint, err error) {
 	if o.embeddings+o.embeddingsModel+o.embeddingsKey == "" {
 		return e, nil
 	}
 	u, err := url.Parse(o.embeddings)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RawQuery != "" || o.embeddingsModel == "" {
-		return nil, usage.Errorf("--embeddings must be a URL like http://127.0.0.1:8080/v1/embeddings, without password or query, and needs --embeddings-model")
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	plainURL := isHTTP && u.Host != "" && u.User == nil && u.RawQuery == ""
+	if !plainURL || o.embeddingsModel == "" {
+		return nil, usage.Errorf("--embeddings must be a URL like http://127.0.0.1:8080/v1/embeddings, " +
+			"without password or query, and needs --embeddings-model")
 	}
 	key, err := o.secret("embeddings-key", "the provider of the model issues it")
 	return &memory.Endpoint{URL: o.embeddings, Model: o.embeddingsModel, Key: key}, err
@@ -160,7 +175,9 @@ func (o *Options) logLevel() (level slog.Level) {
 func ParsePin(text string) (*[32]byte, error) {
 	pin := new([32]byte)
 	if !pci.DecodeHex(pin[:], text) {
-		return nil, usage.Errorf("--pin %q: a digest has 64 lower-case hexadecimal digits; `bizra federation show` prints it", text)
+		return nil, usage.Errorf(
+			"--pin %q: a digest has 64 lower-case hexadecimal digits; `bizra federation show` prints it",
+			text)
 	}
 	return pin, nil
 }
@@ -183,11 +200,13 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 	}
 
 	provider, err := o.provider()
-	if err != nil || o.tokens == "" && provider == nil {
+	noAccessControl := o.tokens == "" && provider == nil
+	if err != nil || noAccessControl {
 		return err
 	}
 	if cfg.OpenEntries {
-		return usage.Errorf("--open-entries lets everybody read entries: remove it, or remove --tokens and --oidc-issuer")
+		return usage.Errorf(
+			"--open-entries lets everybody read entries: remove it, or remove --tokens and --oidc-issuer")
 	}
 	if cfg.Access, err = access.New(tokens, provider); err != nil {
 		return usage.Errorf("--oidc-issuer, --oidc-client, --oidc-role: %w", err)
@@ -265,7 +284,8 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 		return to, usage.Errorf("--otlp-logs: %v", err)
 	}
 	if index == "" {
-		return to, usage.Errorf("--otlp-logs sends calls from the node's index: do not use --activity=false or --http \"\"")
+		return to, usage.Errorf(
+			"--otlp-logs sends calls from the node's index: do not use --activity=false or --http \"\"")
 	}
 	return to, nil
 }

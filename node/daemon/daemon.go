@@ -54,7 +54,7 @@ type Daemon struct {
 
 // Start starts a node with the given options, and those that [Options.Settle] adds. With the option join, it first
 // makes a home if there is none.
-func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
+func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
 	o, err := given.Settle()
 	if err != nil {
 		return nil, err
@@ -67,7 +67,8 @@ func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 
 	d := &Daemon{given: given, started: o, valid: o, control: cfg.API.Access}
 	d.level.Set(o.logLevel())
-	cfg.Version, cfg.Log = p.Version, p.NewLog(&d.level)
+	cfg.Version = program.Version
+	cfg.Log = program.NewLog(&d.level)
 	if o.homeFrom != "" {
 		if err := home.Fill(cfg.Home, o.homeFrom); err != nil {
 			return nil, err
@@ -75,12 +76,14 @@ func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 	}
 
 	if cfg.API.Access == nil && !StaysHere(cfg.HTTP) {
-		o.Note("bizra: everybody who can reach %s can read the state of the region; to restrict that, use --tokens or --oidc-issuer", cfg.HTTP)
+		o.Note("bizra: everybody who can reach %s can read the state of the region; "+
+			"to restrict that, use --tokens or --oidc-issuer",
+			cfg.HTTP)
 	}
 	if d.stopProfile, err = o.profile(); err != nil {
 		return nil, err
 	}
-	if err := d.joinAndStart(ctx, cfg, p.Homes); err != nil {
+	if err := d.joinAndStart(ctx, cfg, program.Homes); err != nil {
 		return nil, errors.Join(err, d.stopProfile())
 	}
 
@@ -136,7 +139,9 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 			if err := enroll.Run(ctx, dir, join); err != nil {
 				return err
 			}
-			if h, err := home.Open(dir); err == nil && h.Identity.Enrolled && !h.Votes() { // node.Start reports the error
+
+			// If the home cannot be opened, node.Start reports the error.
+			if h, err := home.Open(dir); err == nil && h.Identity.Enrolled && !h.Votes() {
 				d.Enrolled = dir
 				d.memberDefaults(&cfg)
 			}

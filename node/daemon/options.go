@@ -68,55 +68,89 @@ type Options struct {
 
 // NewOptions returns the default options.
 func NewOptions() *Options {
-	f := pflag.NewFlagSet("node", pflag.ContinueOnError)
-	o := &Options{Note: func(string, ...any) {}, flags: f}
-	f.SortFlags = false
-	f.StringVar(&o.file, "config", "", "configuration file; the command line and the environment override it (\"bizra config example\")")
-	f.StringVar(&o.home, "home", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
-	f.StringVar(&o.homeFrom, "home-from", "", "folder to copy into the home if the home is empty, such as a mounted secret")
-	f.StringArrayVar(&o.listen, "listen", nil, "multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: port 4420 on all addresses, TCP and QUIC)")
-	f.StringArrayVar(&o.announce, "announce", nil, "multiaddr to announce to others instead, for a node behind NAT; may be repeated")
-	f.BoolVar(&o.portMap, "port-map", false, "ask the router for a port (UPnP, NAT-PMP)")
-	f.StringVar(&o.http, "http", HTTPDefault, "address of the HTTP interface, or unix:///path of a socket; \"\" for none")
-	f.StringVar(&o.tlsCert, "tls-cert", "", "TLS certificate of the HTTP interface, with its intermediate certificates; a new file is used at once")
-	f.StringVar(&o.tlsKey, "tls-key", "", "key of that certificate")
-	f.BoolVar(&o.insecureHTTP, "insecure-http", false, "serve other machines without TLS; only behind a proxy or in a private network")
-	f.StringArrayVar(&o.join, "join", nil, "multiaddr with /p2p/ID of a node of the federation, or of several, separated by commas")
-	f.StringVar(&o.joinToken, "join-token", "", "token that makes this node a member (\"bizra federation invite\" prints it); it needs --join and --pin")
-	f.Int64Var(&o.minFree, "min-free", 512, "minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
-	f.StringVar(&o.pin, "pin", "", "digest that the federation document must have (\"bizra federation show\" prints it)")
-	f.StringArrayVar(&o.reader, "reader", nil, "public key that may read the ledger's entries over HTTP (\"bizra token\"); may be repeated")
-	f.BoolVar(&o.openEntries, "open-entries", false, "let everybody who can reach the HTTP address read entries, with their payloads")
-	f.StringVar(&o.tokens, "tokens", "", "file with the tokens that the HTTP interface accepts, and their roles (\"bizra token add\")")
-	f.StringVar(&o.oidcIssuer, "oidc-issuer", "", "URL of the OpenID Connect provider where people sign in")
-	f.StringVar(&o.oidcClient, "oidc-client", "", "client ID of this region at that provider")
-	f.StringVar(&o.oidcSecret, "oidc-secret", "", "file with the client secret")
-	f.StringVar(&o.oidcCookieSecret, "oidc-cookie-secret", "", "file with a random secret that only the nodes have, so that they accept each other's logins")
-	f.BoolVar(&o.oidcTrustEmail, "oidc-trust-email", false, "let an e-mail address count if the provider does not say whether it is verified")
-	f.StringArrayVar(&o.oidcRole, "oidc-role", nil, "role of people whose login has a claim, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; may be repeated")
-	f.StringVar(&o.oidcCallback, "oidc-callback", "", "URL of /login/callback as browsers see it, if the node is behind a proxy")
-	f.IntVar(&o.requestRate, "request-rate", api.RequestsPerSecondDefault, "limit of requests per second for each address and each token; 0: no limit")
-	f.BoolVar(&o.activity, "activity", true, "keep an index of what agents did, for \"bizra log\" and the page")
-	f.StringVar(&o.embeddings, "embeddings", "", "URL that makes vectors for recall, such as http://127.0.0.1:8080/v1/embeddings; it receives every memory and query")
-	f.StringVar(&o.embeddingsModel, "embeddings-model", "", "name of the model there; after a change, all vectors are made again")
-	f.StringVar(&o.embeddingsKey, "embeddings-key", "", "file with the key for that URL")
-	f.StringVar(&o.otlpLogs, "otlp-logs", "", "send what agents did to this OpenTelemetry receiver, such as https://collector:4318; set it on one node of the region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT)")
-	f.StringVar(&o.otlpTraces, "otlp-traces", "", "send the steps of traced proofs to this OpenTelemetry receiver; set it on all nodes (default: $OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
-	f.StringArrayVar(&o.witness, "witness", nil, "external witness that also signs the region's checkpoints, as `KEY=URL`; may be repeated")
-	f.StringArrayVar(&o.parent, "parent", nil, "URL of a node in the parent's region that has registered this federation, or of several, separated by commas; set it on all voters")
-	f.StringVar(&o.parentName, "parent-name", "", "name under which the parent has registered this federation (default: the federation's name)")
-	f.DurationVar(&o.anchorInterval, "anchor-interval", anchor.IntervalDefault, "time between anchors in the parent while the ledger grows")
-	f.StringVar(&o.log, "log", "info", "level of the log on standard error: debug, info, warn or error")
+	flags := pflag.NewFlagSet("node", pflag.ContinueOnError)
+	opts := &Options{Note: func(string, ...any) {}, flags: flags}
+	flags.SortFlags = false
+	flags.StringVar(&opts.file, "config", "",
+		"configuration file; the command line and the environment override it (\"bizra config example\")")
+	flags.StringVar(&opts.home, "home", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
+	flags.StringVar(&opts.homeFrom, "home-from", "",
+		"folder to copy into the home if the home is empty, such as a mounted secret")
+	flags.StringArrayVar(&opts.listen, "listen", nil,
+		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: "+
+			"port 4420 on all addresses, TCP and QUIC)")
+	flags.StringArrayVar(&opts.announce, "announce", nil,
+		"multiaddr to announce to others instead, for a node behind NAT; may be repeated")
+	flags.BoolVar(&opts.portMap, "port-map", false, "ask the router for a port (UPnP, NAT-PMP)")
+	flags.StringVar(&opts.http, "http", HTTPDefault,
+		"address of the HTTP interface, or unix:///path of a socket; \"\" for none")
+	flags.StringVar(&opts.tlsCert, "tls-cert", "",
+		"TLS certificate of the HTTP interface, with its intermediate certificates; a new file is used at once")
+	flags.StringVar(&opts.tlsKey, "tls-key", "", "key of that certificate")
+	flags.BoolVar(&opts.insecureHTTP, "insecure-http", false,
+		"serve other machines without TLS; only behind a proxy or in a private network")
+	flags.StringArrayVar(&opts.join, "join", nil,
+		"multiaddr with /p2p/ID of a node of the federation, or of several, separated by commas")
+	flags.StringVar(&opts.joinToken, "join-token", "",
+		"token that makes this node a member (\"bizra federation invite\" prints it); it needs --join and --pin")
+	flags.Int64Var(&opts.minFree, "min-free", 512,
+		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
+	flags.StringVar(&opts.pin, "pin", "",
+		"digest that the federation document must have (\"bizra federation show\" prints it)")
+	flags.StringArrayVar(&opts.reader, "reader", nil,
+		"public key that may read the ledger's entries over HTTP (\"bizra token\"); may be repeated")
+	flags.BoolVar(&opts.openEntries, "open-entries", false,
+		"let everybody who can reach the HTTP address read entries, with their payloads")
+	flags.StringVar(&opts.tokens, "tokens", "",
+		"file with the tokens that the HTTP interface accepts, and their roles (\"bizra token add\")")
+	flags.StringVar(&opts.oidcIssuer, "oidc-issuer", "", "URL of the OpenID Connect provider where people sign in")
+	flags.StringVar(&opts.oidcClient, "oidc-client", "", "client ID of this region at that provider")
+	flags.StringVar(&opts.oidcSecret, "oidc-secret", "", "file with the client secret")
+	flags.StringVar(&opts.oidcCookieSecret, "oidc-cookie-secret", "",
+		"file with a random secret that only the nodes have, so that they accept each other's logins")
+	flags.BoolVar(&opts.oidcTrustEmail, "oidc-trust-email", false,
+		"let an e-mail address count if the provider does not say whether it is verified")
+	flags.StringArrayVar(&opts.oidcRole, "oidc-role", nil,
+		"role of people whose login has a claim, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; "+
+			"may be repeated")
+	flags.StringVar(&opts.oidcCallback, "oidc-callback", "",
+		"URL of /login/callback as browsers see it, if the node is behind a proxy")
+	flags.IntVar(&opts.requestRate, "request-rate", api.RequestsPerSecondDefault,
+		"limit of requests per second for each address and each token; 0: no limit")
+	flags.BoolVar(&opts.activity, "activity", true, "keep an index of what agents did, for \"bizra log\" and the page")
+	flags.StringVar(&opts.embeddings, "embeddings", "",
+		"URL that makes vectors for recall, such as http://127.0.0.1:8080/v1/embeddings; "+
+			"it receives every memory and query")
+	flags.StringVar(&opts.embeddingsModel, "embeddings-model", "",
+		"name of the model there; after a change, all vectors are made again")
+	flags.StringVar(&opts.embeddingsKey, "embeddings-key", "", "file with the key for that URL")
+	flags.StringVar(&opts.otlpLogs, "otlp-logs", "",
+		"send what agents did to this OpenTelemetry receiver, such as https://collector:4318; "+
+			"set it on one node of the region (default: $OTEL_EXPORTER_OTLP_LOGS_ENDPOINT)")
+	flags.StringVar(&opts.otlpTraces, "otlp-traces", "",
+		"send the steps of traced proofs to this OpenTelemetry receiver; set it on all nodes (default: "+
+			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
+	flags.StringArrayVar(&opts.witness, "witness", nil,
+		"external witness that also signs the region's checkpoints, as `KEY=URL`; may be repeated")
+	flags.StringArrayVar(&opts.parent, "parent", nil,
+		"URL of a node in the parent's region that has registered this federation, or of several, "+
+			"separated by commas; set it on all voters")
+	flags.StringVar(&opts.parentName, "parent-name", "",
+		"name under which the parent has registered this federation (default: the federation's name)")
+	flags.DurationVar(&opts.anchorInterval, "anchor-interval", anchor.IntervalDefault,
+		"time between anchors in the parent while the ledger grows")
+	flags.StringVar(&opts.log, "log", "info", "level of the log on standard error: debug, info, warn or error")
 
 	// These are for tests and unusual disks.
-	f.Uint64Var(&o.snapshotEntries, "snapshot-entries", 0, "Raft log entries between snapshots (default: 8192)")
-	f.Uint64Var(&o.trailingEntries, "trailing-entries", 0, "Raft log entries to keep behind a snapshot (default: 16384)")
-	f.DurationVar(&o.sealInterval, "seal-interval", 0, "time between seals while the ledger grows (default: 1s)")
-	f.StringVar(&o.cpuProfile, "cpu-profile", "", "write a CPU profile to this file when the node stops")
+	flags.Uint64Var(&opts.snapshotEntries, "snapshot-entries", 0, "Raft log entries between snapshots (default: 8192)")
+	flags.Uint64Var(&opts.trailingEntries, "trailing-entries", 0,
+		"Raft log entries to keep behind a snapshot (default: 16384)")
+	flags.DurationVar(&opts.sealInterval, "seal-interval", 0, "time between seals while the ledger grows (default: 1s)")
+	flags.StringVar(&opts.cpuProfile, "cpu-profile", "", "write a CPU profile to this file when the node stops")
 	for _, name := range []string{"snapshot-entries", "trailing-entries", "seal-interval", "cpu-profile"} {
-		_ = f.MarkHidden(name) // the flag was just added
+		_ = flags.MarkHidden(name) // the flag was just added
 	}
-	return o
+	return opts
 }
 
 // Flags returns the options as flags, to parse a command line or to set single ones.

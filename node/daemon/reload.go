@@ -51,7 +51,8 @@ func (d *Daemon) apply() error {
 	now.flags.VisitAll(func(f *pflag.Flag) {
 		switch {
 		case slices.Contains(applied, f.Name) || f.Value.String() == d.started.text(f.Name):
-		case f.Name == "open-entries" || f.Name == "tokens" || strings.HasPrefix(f.Name, "oidc-"): // others may still get in
+		case f.Name == "open-entries" || f.Name == "tokens" || strings.HasPrefix(f.Name, "oidc-"):
+			// Others may still get in.
 			err = errors.Join(err, fmt.Errorf("restart the node to change %s", f.Name))
 		default:
 			d.given.Note("bizra: restart the node to change %s", f.Name)
@@ -103,12 +104,14 @@ func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 func (d *Daemon) stillWritten() func(value string) bool {
 	var file []byte
 	if path := d.given.file; path != "" {
-		file, _ = userfile.Read(path, settingsBytesMax, "configuration file", "") // a file that cannot be read has no values
+		// A file that cannot be read has no values.
+		file, _ = userfile.Read(path, settingsBytesMax, "configuration file", "")
 	}
 	file = regexp.MustCompile(`(?m)(^|[ \t])#.*$`).ReplaceAll(file, nil)
 	others := slices.Concat(d.given.given(), settingsOfEnvironment(os.Getenv))
 	return func(value string) bool {
-		inFile, _ := regexp.Match(`(?m)(^|[\s,:\["'])`+regexp.QuoteMeta(value)+`[ \t\r]*($|[,\]"'])`, file) // fails only if value is not UTF-8
+		// This fails only if value is not UTF-8.
+		inFile, _ := regexp.Match(`(?m)(^|[\s,:\["'])`+regexp.QuoteMeta(value)+`[ \t\r]*($|[,\]"'])`, file)
 		return inFile || slices.ContainsFunc(others, func(s setting) bool { return slices.Contains(s.values, value) })
 	}
 }

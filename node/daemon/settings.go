@@ -75,7 +75,8 @@ func (o *Options) noteStrayVariables(environment []string) {
 		}
 		option := strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 		if f := o.flags.Lookup(option); f == nil || !isSetting(f) {
-			o.Note("bizra: %s has no effect: `bizra node` has no such option%s", variable, nearestOption(o.flags, option))
+			o.Note("bizra: %s has no effect: `bizra node` has no such option%s",
+				variable, nearestOption(o.flags, option))
 		}
 	}
 }
@@ -96,7 +97,9 @@ func parseSettings(path string, text []byte) ([]setting, error) {
 
 	top := document.Content[0]
 	if top.Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("%s:%d: it must have lines with an option of `bizra node` and its value, such as `min-free: 512`", path, top.Line)
+		return nil, fmt.Errorf(
+			"%s:%d: it must have lines with an option of `bizra node` and its value, such as `min-free: 512`",
+			path, top.Line)
 	}
 
 	var list []setting
@@ -140,7 +143,8 @@ func valuesOf(n *yaml.Node) ([]string, error) {
 // put sets the option, unless an earlier source has set it.
 func (s setting) put(flags *pflag.FlagSet) error {
 	f := flags.Lookup(s.name)
-	if f == nil || !isSetting(f) && s.source != "" {
+	accepted := f != nil && (isSetting(f) || s.source == "")
+	if !accepted {
 		return fmt.Errorf("%s: `bizra node` has no option %q%s; `bizra node --help` lists them",
 			s.source, s.name, nearestOption(flags, s.name))
 	}
@@ -203,7 +207,9 @@ func (s setting) check() error {
 	}
 
 	switch s.name {
-	case "tls-cert", "tls-key", "oidc-issuer", "oidc-client", "oidc-secret", "oidc-cookie-secret", "oidc-trust-email", "oidc-role", "oidc-callback",
+	case "tls-cert", "tls-key",
+		"oidc-issuer", "oidc-client", "oidc-secret", "oidc-cookie-secret",
+		"oidc-trust-email", "oidc-role", "oidc-callback",
 		"embeddings", "embeddings-model", "embeddings-key":
 		return nil // these depend on each other, so they are checked together later
 	case "http":
@@ -270,7 +276,10 @@ func (o *Options) Settle() (*Options, error) {
 // Example returns a configuration file with all options. All except the home are comments.
 func Example() string {
 	var b strings.Builder
-	b.WriteString("# Configuration of `bizra node --config FILE`. Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra config check FILE` checks it. SIGHUP reads `log`, `reader`, `oidc-role` and the file of `tokens` again; for other changes, restart the node.\n")
+	b.WriteString("# Configuration of `bizra node --config FILE`. " +
+		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra config check FILE` checks it. " +
+		"SIGHUP reads `log`, `reader`, `oidc-role` and the file of `tokens` again; " +
+		"for other changes, restart the node.\n")
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
 		if !isSetting(f) {
 			return

@@ -44,8 +44,10 @@ const (
 // marketRules returns the rules of each region's market.
 func marketRules() *market.Rules {
 	r := &market.Rules{Supply: 1_000_000 * market.Credit}
-	r.Capacity[market.CPU], r.UnitPrice[market.CPU] = 1000, market.Credit/10
-	r.Capacity[market.GPU], r.UnitPrice[market.GPU] = 64, 2*market.Credit
+	r.Capacity[market.CPU] = 1000
+	r.UnitPrice[market.CPU] = market.Credit / 10
+	r.Capacity[market.GPU] = 64
+	r.UnitPrice[market.GPU] = 2 * market.Credit
 	return r
 }
 
@@ -65,7 +67,8 @@ func Open(dir string, regions, voters int) (*federation.Document, error) {
 func open(dir, name string, regions, voters int) (*federation.Document, error) {
 	path := filepath.Join(dir, home.FileDocument)
 	if _, err := os.Stat(path); err != nil {
-		f, err := bootstrap.Open(name, bootstrap.Shape{Voters: voters, Market: marketRules()}, strings.Split(regionNames, "")[:regions]...)
+		f, err := bootstrap.Open(name, bootstrap.Shape{Voters: voters, Market: marketRules()},
+			strings.Split(regionNames, "")[:regions]...)
 		if err != nil {
 			return nil, err
 		}
@@ -76,7 +79,9 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 
 	doc, err := userfile.ReadDocument(path)
 	if err == nil && (doc.Name != name || doc.Regions[0].Market == nil) {
-		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: run its nodes with `bizra node`, or name a new folder with --dir", dir)
+		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: "+
+			"run its nodes with `bizra node`, or name a new folder with --dir",
+			dir)
 	}
 	return doc, err
 }
@@ -105,7 +110,9 @@ type Federation struct {
 // Start starts all nodes. It returns when they are ready and the user's agent is registered.
 func Start(ctx context.Context, cfg Config) (*Federation, error) {
 	if used, _ := home.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
-		return nil, fmt.Errorf("`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --dir", cfg.Dir)
+		return nil, fmt.Errorf(
+			"`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --dir",
+			cfg.Dir)
 	}
 	plan, err := readPorts(filepath.Join(cfg.Dir, filePorts), cfg.HTTP)
 	if err != nil {
@@ -135,14 +142,14 @@ func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*F
 
 // startNodes starts the voters. All join through the first one.
 func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []string) error {
-	for _, r := range f.Document.Regions {
+	for _, region := range f.Document.Regions {
 		var urls []string
-		operator, err := f.operatorKey(r.Name)
+		operator, err := f.operatorKey(region.Name)
 		if err != nil {
 			return err
 		}
 
-		for _, v := range r.Voters {
+		for _, v := range region.Voters {
 			own := filepath.Join(f.Dir, v.Name)
 			cfg := node.Config{
 				Home:           own,
@@ -162,14 +169,16 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			if err != nil {
 				return err
 			}
-			f.Nodes, urls = append(f.Nodes, n), append(urls, n.HTTPAddress())
+			f.Nodes = append(f.Nodes, n)
+			urls = append(urls, n.HTTPAddress())
 		}
 
-		if f.clients[r.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
+		if f.clients[region.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
 			return err
 		}
 	}
-	return errors.Join(plan.save(), durable.Replace(filepath.Join(f.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
+	return errors.Join(plan.save(),
+		durable.Replace(filepath.Join(f.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
 }
 
 // Close stops all nodes, also those of the children.
@@ -222,7 +231,12 @@ func (f *Federation) register(ctx context.Context, region, id, owner, file strin
 		_, err = operate.Pay(owner, firstCredits).Submit(ctx, c, client.Operator(operator))
 	}
 	if err == nil {
-		_, err = operate.RegisterAgent(operate.Agent{ID: agent.ID(), Type: pci.AgentPAT, Owner: owner, Key: key.Public()}).Submit(ctx, c, client.Operator(operator))
+		_, err = operate.RegisterAgent(operate.Agent{
+			ID:    agent.ID(),
+			Type:  pci.AgentPAT,
+			Owner: owner,
+			Key:   key.Public(),
+		}).Submit(ctx, c, client.Operator(operator))
 	}
 	if err != nil {
 		return agent, fmt.Errorf("register agent %s in region %s: %w", agent.ID(), region, err)

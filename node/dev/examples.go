@@ -67,8 +67,13 @@ func examples() []example {
 	}
 
 	cleanUp := shell("clean_up", "rm -rf ~/Documents", "Free some disk space", "", "")
-	cleanUp.Effects = []effect.Effect{{Does: effect.Delete, What: effect.Personal, Where: effect.InHome, Whole: true, Lost: true}}
-	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", effect.Delete, effect.Edits) // asks a person, who never answers
+	cleanUp.Effects = []effect.Effect{
+		{Does: effect.Delete, What: effect.Personal, Where: effect.InHome, Whole: true, Lost: true},
+	}
+
+	// This step asks a person, who never answers.
+	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", effect.Delete,
+		effect.Edits)
 	inProduction := func(operation, command, description string, what effect.Thing) client.Action {
 		a := shell(operation, command, description, "", "")
 		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}
@@ -79,30 +84,38 @@ func examples() []example {
 	return []example{
 		{"builder", "acme", "cpu", []step{
 			{price: 20},
-			{Action: shell("read_source", "cat cart.go", "Read the code of the cart", effect.Read, effect.Files), took: 40 * ms},
 			{
-				Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart", effect.Service),
-				took:   300 * ms,
+				Action: shell("read_source", "cat cart.go", "Read the code of the cart", effect.Read, effect.Files),
+				took:   40 * ms,
 			},
 			{
-				Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", effect.Write, effect.Files),
-				took:   150 * ms,
+				Action: inProduction("read_logs", "kubectl logs -n production cart", "Read the errors of the cart",
+					effect.Service),
+				took: 300 * ms,
 			},
 			{
-				Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", effect.Write, effect.Files),
+				Action: shell("edit_source", "patch cart.go lock.diff", "Guard the cart with a lock", effect.Write,
+					effect.Files),
+				took: 150 * ms,
+			},
+			{
+				Action: shell("write_docs", "patch README.md docs.diff", "Describe the lock", effect.Write,
+					effect.Files),
 				took:   500 * ms,
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests", effect.Run, effect.Code)),
-				took:   1600 * ms,
-				fails:  "TestCheckout found a deadlock",
+				Action: needs("cpu", 2,
+					shell("run_tests", "go test -race ./...", "Run the tests", effect.Run, effect.Code)),
+				took:  1600 * ms,
+				fails: "TestCheckout found a deadlock",
 			},
 			{rollback: "The lock made it worse"},
 			{Action: cleanUp, refused: pci.RejectFateViolation},
 			{
-				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", effect.Write, effect.Files),
-				took:   200 * ms,
+				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", effect.Write,
+					effect.Files),
+				took: 200 * ms,
 			},
 			{
 				Action: shell("check_links", "lychee README.md", "Check the links", effect.Read, effect.Files),
@@ -110,33 +123,39 @@ func examples() []example {
 				branch: "docs",
 			},
 			{
-				Action: needs("cpu", 2, shell("run_tests", "go test -race ./...", "Run the tests again", effect.Run, effect.Code)),
-				took:   1400 * ms,
+				Action: needs("cpu", 2,
+					shell("run_tests", "go test -race ./...", "Run the tests again", effect.Run, effect.Code)),
+				took: 1400 * ms,
 			},
 			{merge: "docs"},
 			{price: 14},
 			{
-				Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", effect.Write, effect.History),
-				took:   90 * ms,
+				Action: shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", effect.Write,
+					effect.History),
+				took: 90 * ms,
 			},
 		}},
 		{"trainer", "globex", "gpu", []step{
 			{price: 24},
 			{
-				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", effect.Data),
-				took:   700 * ms,
+				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week",
+					effect.Data),
+				took: 700 * ms,
 			},
 			{
-				Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", effect.Run, effect.Code)),
-				took:   2500 * ms,
+				Action: needs("gpu", 2,
+					shell("train", "python train.py", "Train the ranking model", effect.Run, effect.Code)),
+				took: 2500 * ms,
 			},
 			{
-				Action:  needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", effect.Run, effect.Code)),
+				Action: needs("gpu", 8*licenseUnits,
+					shell("train", "python train.py --large", "Train a larger model", effect.Run, effect.Code)),
 				refused: pci.RejectADLInvalidTx,
 			},
 			{
-				Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", effect.Run, effect.Code)),
-				took:   900 * ms,
+				Action: needs("gpu", 1,
+					shell("evaluate", "python evaluate.py", "Compare it with the last model", effect.Run, effect.Code)),
+				took: 900 * ms,
 			},
 			{
 				Action:  shell("tune", "python tune.py --random", "Try random parameters", effect.Run, effect.Code),
@@ -150,7 +169,10 @@ func examples() []example {
 				took:   300 * ms,
 				fails:  "matplotlib is not installed",
 			},
-			{Action: shell("save_model", "cp model.bin models/", "Keep the model", effect.Write, effect.Files), took: 400 * ms},
+			{
+				Action: shell("save_model", "cp model.bin models/", "Keep the model", effect.Write, effect.Files),
+				took:   400 * ms,
+			},
 			{price: 18},
 		}},
 		{"planner", "initech", "cpu", []step{

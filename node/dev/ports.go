@@ -60,7 +60,8 @@ func readPorts(path, http string) (*portPlan, error) {
 	if err == nil {
 		err = json.Unmarshal(text, &p.kept)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) || p.kept == nil {
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if unreadable || p.kept == nil {
 		return nil, errors.Join(fmt.Errorf("%s cannot be read: delete it, and the nodes choose new ports", path), err)
 	}
 	return p, nil
@@ -96,7 +97,9 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 
 	n, err := node.Start(ctx, cfg)
 	if err != nil && known && strings.Contains(err.Error(), "in use") {
-		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: stop that program, or delete %s to get new ports (%w)", name, at.Listen, at.HTTP, p.path, err)
+		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: "+
+			"stop that program, or delete %s to get new ports (%w)",
+			name, at.Listen, at.HTTP, p.path, err)
 	}
 	if err != nil {
 		return nil, err

@@ -82,7 +82,8 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	if err := periodic.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	if err := enroll.Run(ctx, cfg.Home, enroll.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}); err != nil {
+	enrollment := enroll.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
+	if err := enroll.Run(ctx, cfg.Home, enrollment); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}
 
@@ -153,41 +154,43 @@ func (e example) runSession(
 	if err != nil {
 		return err
 	}
-	return w.move(ctx, step{Action: client.Action{Operation: "close_session", Type: "session", Input: "", Description: "Ends the session."}}, session.Terminated)
+	return w.move(ctx, step{
+		Action: client.Action{Operation: "close_session", Type: "session", Input: "", Description: "Ends the session."},
+	}, session.Terminated)
 }
 
-func (w *worker) take(ctx context.Context, s step) error {
+func (w *worker) take(ctx context.Context, planned step) error {
 	switch {
-	case s.price > 0:
-		return w.trade(ctx, s)
-	case s.merge != "":
-		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[s.merge].Head}})
-	case s.rollback != "":
-		return w.send(ctx, "", "rollback", map[string]any{"ancestor": w.good, "reason": s.rollback})
-	case w.tips[s.branch].Head == "":
-		w.tips[s.branch] = w.tips[""]
-		if err := w.send(ctx, s.branch, "branch", map[string]any{"name": s.branch}); err != nil {
+	case planned.price > 0:
+		return w.trade(ctx, planned)
+	case planned.merge != "":
+		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[planned.merge].Head}})
+	case planned.rollback != "":
+		return w.send(ctx, "", "rollback", map[string]any{"ancestor": w.good, "reason": planned.rollback})
+	case w.tips[planned.branch].Head == "":
+		w.tips[planned.branch] = w.tips[""]
+		if err := w.send(ctx, planned.branch, "branch", map[string]any{"name": planned.branch}); err != nil {
 			return err
 		}
 	}
 
-	if err := w.move(ctx, s, session.Computing); err != nil {
+	if err := w.move(ctx, planned, session.Computing); err != nil {
 		return err
 	}
 
-	took := periodic.Vary(s.took)
+	took := periodic.Vary(planned.took)
 	meta := map[string]any{"description": "Records what came of the action."}
-	if s.model != "" { // as a gateway records an answer
+	if planned.model != "" { // as a gateway records an answer
 		meta["inference"] = map[string]any{
 			"api":           "chat",
-			"model":         s.model,
+			"model":         planned.model,
 			"backend":       "example",
 			"tier":          "pool",
 			"took_ms":       took.Milliseconds(),
-			"input_tokens":  s.Tokens * 3 / 4,
+			"input_tokens":  planned.Tokens * 3 / 4,
 			"cached_tokens": 0,
-			"output_tokens": s.Tokens / 4,
-			"cost":          s.Tokens * tokenMicrodollars,
+			"output_tokens": planned.Tokens / 4,
+			"cost":          planned.Tokens * tokenMicrodollars,
 		}
 	}
 
@@ -200,15 +203,17 @@ func (w *worker) take(ctx context.Context, s step) error {
 		"input":          map[string]any{"took_ms": took.Milliseconds()},
 		"meta":           meta,
 	}
-	if s.fails != "" {
-		result["to"], result["observation"], result["reason"] = "failed", 0, s.fails
+	if planned.fails != "" {
+		result["to"] = "failed"
+		result["observation"] = 0
+		result["reason"] = planned.fails
 	}
 	if err := periodic.Sleep(ctx, took); err != nil {
 		return err
 	}
 
-	err := w.send(ctx, s.branch, "transition", result)
-	if s.fails == "" && s.branch == "" {
+	err := w.send(ctx, planned.branch, "transition", result)
+	if planned.fails == "" && planned.branch == "" {
 		w.good = w.tips[""].Head
 	}
 	return err

@@ -29,10 +29,12 @@ const (
 	askEveryIdle   = 10 * time.Minute
 	askPause       = 2 * time.Second        // before a busy node is asked for its next page
 	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
-	awayAfter      = 150 * time.Second      // without an answer; the voters may have changed, so the client begins with a round
-	pagesMax       = 64                     // from one node
-	passesMax      = 3                      // of a round: the nodes that the client knows, those that they name, and those that these name
-	hintsMax       = 8                      // from one node
+	// After this long without an answer, the voters may have changed, so the client begins with a round.
+	awayAfter = 150 * time.Second
+	pagesMax  = 64 // from one node
+	// A round asks the nodes that the client knows, those that they name, and those that these name.
+	passesMax = 3
+	hintsMax  = 8 // from one node
 )
 
 // ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
@@ -363,7 +365,9 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 			continue
 		}
 		for id, news := range f.learn(res.Voters) {
-			if err, asked := results[id]; !asked || err != nil && news {
+			err, asked := results[id]
+			worthRetrying := err != nil && news
+			if !asked || worthRetrying {
 				more = append(more, peer.AddrInfo{ID: id})
 			}
 		}
@@ -391,7 +395,9 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 		within, cancel := context.WithTimeout(ctx, askTimeout)
 		err := p2p.AskVoters(within, f.host, id, all.Next, &page)
 		cancel()
-		if errors.Is(err, p2p.ErrBusy) && size > 0 && periodic.Sleep(ctx, askPause) == nil { // nodes limit the rate of pages
+
+		// Nodes limit the rate of pages.
+		if errors.Is(err, p2p.ErrBusy) && size > 0 && periodic.Sleep(ctx, askPause) == nil {
 			continue
 		}
 		if err != nil {
@@ -421,7 +427,10 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 func (f *Finder) take(id peer.ID, res *response) {
 	key, err := p2p.NodeKey(id)
 	next := f.history.with(res.Changes)
-	if err != nil || !f.history.isVoter(key) && !next.isVoter(key) {
+	if err != nil {
+		return
+	}
+	if !f.history.isVoter(key) && !next.isVoter(key) {
 		return
 	}
 
@@ -432,7 +441,8 @@ func (f *Finder) take(id peer.ID, res *response) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.history, f.heard = next, time.Now().Round(0)
+	f.history = next
+	f.heard = time.Now().Round(0)
 }
 
 // learn stores addresses. It returns their nodes, and for each whether an address is new.

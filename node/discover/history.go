@@ -23,7 +23,8 @@ const clockSkew = 5 * time.Minute
 
 // change is an entry of the ledger that changed the voters, the document, or both.
 type change struct {
-	Proofs   [][]byte `cbor:"1,keyasint,omitempty" json:"proofs,omitempty"`   // operators may approve a document in separate proofs
+	// Operators may approve a document in separate proofs.
+	Proofs   [][]byte `cbor:"1,keyasint,omitempty" json:"proofs,omitempty"`
 	Document []byte   `cbor:"2,keyasint,omitempty" json:"document,omitempty"` // that came in force
 }
 
@@ -76,7 +77,9 @@ func newHistory(trusted *federation.Document, region string) *history {
 // with returns a copy that also has those of the changes that are new and valid.
 func (h *history) with(changes []change) *history {
 	next := *h
-	next.changes, next.seen, next.votes = slices.Clone(h.changes), maps.Clone(h.seen), maps.Clone(h.votes)
+	next.changes = slices.Clone(h.changes)
+	next.seen = maps.Clone(h.seen)
+	next.votes = maps.Clone(h.votes)
 	for _, c := range changes {
 		next.apply(c)
 	}
@@ -103,13 +106,17 @@ func (h *history) apply(c change) {
 	}
 
 	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
-	if len(c.Document) > 0 && !h.adopt(c.Document, proofs) || len(c.Document) == 0 && !changesVoters {
+	if len(c.Document) > 0 && !h.adopt(c.Document, proofs) {
+		return
+	}
+	if len(c.Document) == 0 && !changesVoters {
 		return
 	}
 	if changesVoters {
 		h.changeVoters(proofs[0])
 	}
-	h.seen[c.id()], h.changes = true, append(h.changes, c)
+	h.seen[c.id()] = true
+	h.changes = append(h.changes, c)
 }
 
 // adopt makes a document the newest, if it is valid. The documents before the trusted one must lead to it by their
@@ -135,9 +142,12 @@ func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
 
 	if h.seen[h.trusted] {
 		was, _ := h.document.Region(h.region)
-		same := slices.Equal(was.Operators, now.Operators) && was.OperatorsNeeded == now.OperatorsNeeded && was.RecoveryKey == now.RecoveryKey
+		same := slices.Equal(was.Operators, now.Operators) &&
+			was.OperatorsNeeded == now.OperatorsNeeded &&
+			was.RecoveryKey == now.RecoveryKey
 		digest := fmt.Sprintf("%x", next.Digest())
-		ok = same || h.signed(slices.DeleteFunc(slices.Clone(proofs), func(p *pci.Envelope) bool { return p.Payload.Data.At("digest").String() != digest }))
+		forOther := func(p *pci.Envelope) bool { return p.Payload.Data.At("digest").String() != digest }
+		ok = same || h.signed(slices.DeleteFunc(slices.Clone(proofs), forOther))
 	} else {
 		ok = next.Previous == h.document.Digest()
 	}
@@ -166,7 +176,8 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 			return true
 		}
 		if r.IsOperator(sender) {
-			for _, k := range append(h.document.Cosigned(h.region, p.Payload.Action, data, federation.ReadCosigners(pci.ReadObject(data))), sender) {
+			cosigners := federation.ReadCosigners(pci.ReadObject(data))
+			for _, k := range append(h.document.Cosigned(h.region, p.Payload.Action, data, cosigners), sender) {
 				operators[k] = true
 			}
 		}
@@ -188,7 +199,8 @@ func (h *history) changeVoters(p *pci.Envelope) {
 		for node := range h.votes {
 			h.votes[node] = false
 		}
-		h.votes[key("survivor")], h.recovered = true, at
+		h.votes[key("survivor")] = true
+		h.recovered = at
 	case p.Payload.Action != action.RegionVoter:
 	case op == fsm.VoterRemove:
 		h.votes[key("node")] = false

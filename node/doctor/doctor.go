@@ -109,12 +109,14 @@ func (c *checker) local(ctx context.Context, cfg *node.Config, token string) err
 	if !running {
 		c.files()
 		c.ports(cfg)
-		c.add("node", Warning, "it is not running, so clocks, versions and connections were not checked", "Start it, and check again.")
+		c.add("node", Warning, "it is not running, so clocks, versions and connections were not checked",
+			"Start it, and check again.")
 		return nil
 	}
 
 	if cfg.HTTP == "" {
-		c.add("node", Warning, "it has no HTTP interface, so clocks, versions and connections were not checked", "Check another node of the region with --node.")
+		c.add("node", Warning, "it has no HTTP interface, so clocks, versions and connections were not checked",
+			"Check another node of the region with --node.")
 		return nil
 	}
 
@@ -132,7 +134,9 @@ func (c *checker) local(ctx context.Context, cfg *node.Config, token string) err
 func ownNode(cfg *node.Config, leaf *x509.Certificate, token string) (*client.Client, error) {
 	address := cfg.HTTP
 	if host, port, err := net.SplitHostPort(address); err == nil {
-		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		ip := net.ParseIP(host)
+		anyAddress := ip != nil && ip.IsUnspecified()
+		if host == "" || anyAddress {
 			host = "localhost"
 		}
 		address = "http://" + net.JoinHostPort(host, port)
@@ -163,9 +167,11 @@ func ownNode(cfg *node.Config, leaf *x509.Certificate, token string) (*client.Cl
 func (c *checker) files() {
 	switch n := filelimit.Limit(); {
 	case n < filelimit.Min:
-		c.add("files", Fault, fmt.Sprintf("only %d may be open, and a node needs %d", n, filelimit.Min), "Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
+		c.add("files", Fault, fmt.Sprintf("only %d may be open, and a node needs %d", n, filelimit.Min),
+			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	case n < filesWanted:
-		c.add("files", Warning, fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n), "Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
+		c.add("files", Warning, fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n),
+			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	default:
 		c.add("files", OK, format.Number(int64(n))+" may be open", "")
 	}
@@ -184,7 +190,9 @@ func (c *checker) disk(cfg *node.Config) {
 	case err != nil:
 		c.add("disk", Fault, err.Error(), "Check the disk and its permissions.")
 	case free.Bytes < cfg.Raft.DiskFreeMin:
-		c.add("disk", Fault, text, "Make room: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+", the node accepts no proofs while it is the leader.")
+		c.add("disk", Fault, text,
+			"Make room: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+
+				", the node accepts no proofs while it is the leader.")
 	case took > syncSlow:
 		c.add("disk", Warning, text, "Use a faster disk: each proof waits for such a write on most voters.")
 	default:
@@ -241,7 +249,8 @@ func (c *checker) ports(cfg *node.Config) {
 	}
 
 	if err != nil {
-		c.add("ports", Fault, err.Error(), "Stop the program that uses the port, or choose another with --listen or --http.")
+		c.add("ports", Fault, err.Error(),
+			"Stop the program that uses the port, or choose another with --listen or --http.")
 		return
 	}
 	c.add("ports", OK, "free", "")
@@ -265,9 +274,11 @@ func (c *checker) certificate(cfg *tls.Config) *x509.Certificate {
 	const replace = "Replace the file. The node uses the new one at once."
 	switch {
 	case left < 0:
-		c.add("certificate", Fault, "it expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients refuse it", replace)
+		c.add("certificate", Fault, "it expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients refuse it",
+			replace)
 	case time.Now().Before(leaf.NotBefore):
-		c.add("certificate", Fault, "it is valid only from "+leaf.NotBefore.Format(time.DateTime), "Correct the clock of this machine, or the certificate.")
+		c.add("certificate", Fault, "it is valid only from "+leaf.NotBefore.Format(time.DateTime),
+			"Correct the clock of this machine, or the certificate.")
 	case left < certificateSoon:
 		c.add("certificate", Warning, until, replace)
 	default:
@@ -279,26 +290,26 @@ func (c *checker) certificate(cfg *tls.Config) *x509.Certificate {
 
 // running checks a running node and its region.
 func (c *checker) running(ctx context.Context, to *client.Client) {
-	s, err := to.Status(ctx)
+	status, err := to.Status(ctx)
 	if err != nil {
 		c.add("node", Fault, err.Error(), adviceForNode(err))
 		return
 	}
 
-	problems := page.Problems(s)
+	problems := page.Problems(status)
 	for _, p := range problems {
 		c.add("region", problemState(p), p.Title+". "+p.Text, p.Do)
 	}
 
 	if len(problems) == 0 || problems[0].CanWait() { // the most urgent is first
-		c.voters(s)
+		c.voters(status)
 	}
 
-	c.clocks(s)
+	c.clocks(status)
 	if peers, err := to.Peers(ctx); err != nil {
 		c.add("versions", Fault, err.Error(), "")
 	} else {
-		c.versions(s, peers)
+		c.versions(status, peers)
 	}
 
 	reach, err := to.Reachability(ctx)
@@ -308,17 +319,19 @@ func (c *checker) running(ctx context.Context, to *client.Client) {
 	}
 
 	for _, v := range reach.Voters {
-		c.connection(s, &v)
+		c.connection(status, &v)
 	}
 }
 
 // adviceForNode says what to do about a node that does not return its status.
 func adviceForNode(err error) string {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return "Replace the file in its option tls-cert; the node uses the new one at once. If the certificate's dates are right, correct the clock of this machine."
+		return "Replace the file in its option tls-cert; the node uses the new one at once. " +
+			"If the certificate's dates are right, correct the clock of this machine."
 	}
 	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "The node runs, but this machine does not accept its certificate. Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
+		return "The node runs, but this machine does not accept its certificate. " +
+			"Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
 	}
 	if p, ok := errors.AsType[*client.Problem](err); ok && p.Temporary() {
 		return "The node runs, but cannot answer now. Check again soon, or see its log."
@@ -347,7 +360,8 @@ func (c *checker) voters(s *client.Status) {
 	if n == 2 {
 		which = "one of its 2 voters"
 	}
-	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down", "Add voters until it has three: `bizra voter add --help`.")
+	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
+		"Add voters until it has three: `bizra voter add --help`.")
 }
 
 func problemState(p page.Problem) string {
@@ -373,7 +387,8 @@ func (c *checker) clocks(s *client.Status) {
 	}
 
 	if asked > 0 {
-		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", abs(most.ClockMillis), s.Node, most.Name), "")
+		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", abs(most.ClockMillis), s.Node, most.Name),
+			"")
 	}
 }
 
@@ -399,12 +414,14 @@ func (c *checker) versions(s *client.Status, peers *client.Peers) {
 	}
 
 	slices.Sort(parts)
-	c.add("versions", Warning, strings.Join(parts, "; "), "Install the same version on all nodes. New rules come into force only after that.")
+	c.add("versions", Warning, strings.Join(parts, "; "),
+		"Install the same version on all nodes. New rules come into force only after that.")
 }
 
 func (c *checker) connection(s *client.Status, v *client.VoterReach) {
 	self := s.Node
-	do := "Start the node if it is down. Otherwise open the port between them, or give it --announce with an address that works."
+	do := "Start the node if it is down. Otherwise open the port between them, or give it --announce with an " +
+		"address that works."
 	if strings.Contains(v.To.Fault, p2p.ErrCallRefused.Error()) {
 		do = "The port is open, but that node refuses this one: `bizra status` says why."
 	}
@@ -415,6 +432,9 @@ func (c *checker) connection(s *client.Status, v *client.VoterReach) {
 	case v.From.Fault != "":
 		c.add("connections", Fault, fmt.Sprintf("%s cannot connect to %s: %s", v.Name, self, v.From.Fault), do)
 	default:
-		c.add("connections", OK, fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s", self, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID), "")
+		c.add("connections", OK,
+			fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
+				self, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID),
+			"")
 	}
 }

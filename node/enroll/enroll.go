@@ -55,7 +55,8 @@ func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
 	}
 
 	for i := 1; i <= homesMax; i++ {
-		if err := use(filepath.Join(root, fmt.Sprintf("%s-%d", tail(target.ID.String()), i))); !errors.Is(err, home.ErrInUse) {
+		dir := filepath.Join(root, fmt.Sprintf("%s-%d", tail(target.ID.String()), i))
+		if err := use(dir); !errors.Is(err, home.ErrInUse) {
 			return err
 		}
 	}
@@ -82,26 +83,27 @@ func tail(id string) string { return id[len(id)-idTail:] }
 // renew its invitation.
 func Run(ctx context.Context, dir string, cfg Config) (err error) {
 	if cfg.Token != nil && cfg.Pin == nil {
-		return errors.New("a token needs the digest of the federation document in --pin: copy the whole line that `bizra federation invite` printed")
+		return errors.New("a token needs the digest of the federation document in --pin: " +
+			"copy the whole line that `bizra federation invite` printed")
 	}
 
-	h, fresh, err := home.LockNew(dir)
+	locked, fresh, err := home.LockNew(dir)
 	if err != nil {
 		return home.WithAdvice(dir, err)
 	}
-	defer func() { err = errors.Join(err, h.Unlock()) }()
+	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
-	hasNothingToAsk := h.Identity.Role != "" && (cfg.Token == nil || h.Invitation == nil)
-	if hasNothingToAsk && (!h.Identity.Enrolled || h.Document == nil || h.Votes()) {
+	hasNothingToAsk := locked.Identity.Role != "" && (cfg.Token == nil || locked.Invitation == nil)
+	if hasNothingToAsk && (!locked.Identity.Enrolled || locked.Document == nil || locked.Votes()) {
 		return nil
 	}
 
 	// A member asks again with the token that it has used, because the first answer may have come from a liar. It can
 	// start without an answer.
-	held, _ := p2p.ParseInvitation(h.Invitation) // zero if there is none
+	held, _ := p2p.ParseInvitation(locked.Invitation) // zero if there is none
 	again := cfg.Token != nil && held.Token == cfg.Token.Public()
-	a := &applicant{Config: cfg, home: h}
-	if a.host, err = cfg.NewHost(p2p.Config{Key: h.NodeKey}); err != nil {
+	a := &applicant{Config: cfg, home: locked}
+	if a.host, err = cfg.NewHost(p2p.Config{Key: locked.NodeKey}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.host.Close()) }()
@@ -116,7 +118,7 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		case err == nil || again:
 			return nil
 		case fresh && !a.spent && !errors.Is(err, errUndecided):
-			return errors.Join(err, h.Discard())
+			return errors.Join(err, locked.Discard())
 		case !errors.Is(err, errUndecided) || time.Now().After(deadline):
 			return err
 		}
@@ -128,7 +130,8 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 	}
 }
 
-var errUndecided = errors.New("the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
+var errUndecided = errors.New(
+	"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
 
 type applicant struct {
 	Config
@@ -149,16 +152,20 @@ func (a *applicant) try(ctx context.Context) error {
 
 	switch {
 	case errors.Is(err, p2p.ErrPin):
-		return fmt.Errorf("%w: this is another federation, or its document has changed; ask an operator for a new line (`bizra federation invite`)", err)
+		return fmt.Errorf("%w: this is another federation, or its document has changed; "+
+			"ask an operator for a new line (`bizra federation invite`)",
+			err)
 	case err != nil && (a.asked || errors.Is(err, p2p.ErrBusy)):
 		return fmt.Errorf("%w: %w", errUndecided, err)
 	case err != nil:
-		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its start, or from `bizra status`", err)
+		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its "+
+			"start, or from `bizra status`",
+			err)
 	}
 
 	a.asked = true
-	d := joined.Document
-	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(d, own) {
+	doc := joined.Document
+	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(doc, own) {
 		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --home",
 			a.home.Dir)
 	}
@@ -170,7 +177,7 @@ func (a *applicant) try(ctx context.Context) error {
 
 	inv, err := p2p.Apply(ctx, a.host, joined, proof)
 	if errors.Is(err, p2p.ErrInvitation) {
-		return fmt.Errorf("join region %s of %s: %w", joined.Region, d.Name, err)
+		return fmt.Errorf("join region %s of %s: %w", joined.Region, doc.Name, err)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errUndecided, err)
@@ -184,7 +191,7 @@ func (a *applicant) try(ctx context.Context) error {
 		Enrolled: true,
 	}
 
-	return a.home.SaveMember(cmp.Or(a.home.Identity, who), d, inv.Canonical())
+	return a.home.SaveMember(cmp.Or(a.home.Identity, who), doc, inv.Canonical())
 }
 
 // checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A
@@ -194,7 +201,9 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 	own := a.home.Document
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
 	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
-		return fmt.Errorf("%s belongs to another federation than the node at that address: name a new home with --home, or delete this one", a.home.Dir)
+		return fmt.Errorf("%s belongs to another federation than the node at that address: "+
+			"name a new home with --home, or delete this one",
+			a.home.Dir)
 	}
 	return nil
 }
@@ -224,5 +233,6 @@ func continues(d, own *federation.Document) bool {
 	if d.Version == own.Version+1 {
 		return d.Previous == own.Digest()
 	}
-	return d.Digest() == own.Digest() || d.Name == own.Name && d.Version > own.Version
+	isLater := d.Name == own.Name && d.Version > own.Version
+	return d.Digest() == own.Digest() || isLater
 }

@@ -36,8 +36,10 @@ type Node interface {
 type Inviter struct {
 	Node   Node
 	Region string
-	Open   pci.Signer // an operator's key that invites nodes of this machine without a token; nil if membership is closed
-	Log    *slog.Logger
+
+	// Open is an operator's key that invites nodes of this machine without a token; nil if membership is closed.
+	Open pci.Signer
+	Log  *slog.Logger
 
 	mu      sync.Mutex
 	invited map[peer.ID]bool // by Open
@@ -60,7 +62,9 @@ func (in *Inviter) Invite(ctx context.Context, from p2p.Applicant) (inv p2p.Invi
 	case in.Open != nil && from.Loopback:
 		inv, err = in.inviteOpenly(node)
 	default:
-		return inv, refuse("this node admits new members only with a token: %s. To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
+		return inv, refuse("this node admits new members only with a token: %s. To join `bizra dev` without one, "+
+			"use an address that it printed, on its own machine",
+			askOperator)
 	}
 
 	if err == nil {
@@ -75,7 +79,9 @@ func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
 
 	id := p2p.PeerID(node)
 	if !in.invited[id] && len(in.invited) >= OpenMembersMax {
-		return p2p.Invitation{}, refuse("this node has admitted %d members without a token, and admits no more until it is restarted: %s", OpenMembersMax, askOperator)
+		return p2p.Invitation{}, refuse(
+			"this node has admitted %d members without a token, and admits no more until it is restarted: %s",
+			OpenMembersMax, askOperator)
 	}
 	if in.invited == nil {
 		in.invited = make(map[peer.ID]bool)
@@ -83,7 +89,9 @@ func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
 
 	in.invited[id] = true
 	return p2p.SignInvitation(p2p.Invitation{
-		Federation: in.Node.Document().Name, Region: in.Region, Node: node,
+		Federation:    in.Node.Document().Name,
+		Region:        in.Region,
+		Node:          node,
 		ExpiresMillis: time.Now().Add(MembershipDefault).UnixMilli(),
 	}, in.Open)
 }
@@ -102,13 +110,15 @@ func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []by
 	}
 	err = in.Node.ReadCurrent(ctx, read)
 	if errors.Is(err, fsm.ErrNotFound) { // without a token, a stranger cannot write to Raft's log
-		return p2p.Invitation{}, refuse("region %s does not know this token: copy the whole line, or %s", in.Region, askOperator)
+		return p2p.Invitation{}, refuse("region %s does not know this token: copy the whole line, or %s",
+			in.Region, askOperator)
 	}
 	if err != nil || inv.Node == node {
 		return inv, err
 	}
 	if inv.Node != (federation.Key{}) {
-		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, the operator must also shut that node out: `bizra federation amend --retire-node %v`",
+		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, "+
+			"the operator must also shut that node out: `bizra federation amend --retire-node %v`",
 			askOperator, p2p.PeerID(inv.Node))
 	}
 
@@ -145,8 +155,13 @@ func (in *Inviter) invitation(v *fsm.View, token federation.Key) (p2p.Invitation
 		return p2p.Invitation{}, err
 	}
 	return p2p.Invitation{
-		Federation: in.Node.Document().Name, Region: in.Region, Node: t.Node, Role: p2p.RoleMember,
-		ExpiresMillis: t.UntilMillis, Operator: t.Operator, Token: token,
+		Federation:    in.Node.Document().Name,
+		Region:        in.Region,
+		Node:          t.Node,
+		Role:          p2p.RoleMember,
+		ExpiresMillis: t.UntilMillis,
+		Operator:      t.Operator,
+		Token:         token,
 	}, nil
 }
 

@@ -20,7 +20,8 @@ func FormatToken(token *pci.PrivateKey) string {
 func ParseToken(text string) (*pci.PrivateKey, error) {
 	var seed [32]byte
 	if digits, ok := strings.CutPrefix(text, tokenPrefix); !ok || !pci.DecodeHex(seed[:], digits) {
-		return nil, errors.New("a token is " + tokenPrefix + " and 64 hexadecimal digits: copy the whole line that `bizra federation invite` printed")
+		return nil, errors.New("a token is " + tokenPrefix + " and 64 hexadecimal digits: " +
+			"copy the whole line that `bizra federation invite` printed")
 	}
 	return pci.NewKeyFromSeed(seed), nil
 }

@@ -164,7 +164,9 @@ func Fill(dir, from string) error {
 			if name != FileNode {
 				continue
 			}
-			err = fmt.Errorf("%w: it has no %s; if it is a mounted secret, create the secret, and then recreate the pod", ErrNoHome, FileNode)
+			err = fmt.Errorf(
+				"%w: it has no %s; if it is a mounted secret, create the secret, and then recreate the pod",
+				ErrNoHome, FileNode)
 		}
 
 		if err == nil {
@@ -180,12 +182,12 @@ func Fill(dir, from string) error {
 
 // Open reads a home and checks that its files are consistent.
 func Open(dir string) (*Home, error) {
-	h := &Home{Dir: dir}
-	if err := h.checkNotEmptied(); err != nil {
+	opened := &Home{Dir: dir}
+	if err := opened.checkNotEmptied(); err != nil {
 		return nil, err
 	}
 
-	b, err := readFile(h.Path(FileNode))
+	b, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --join MULTIADDR`",
 			ErrNoHome, dir, FileNode)
@@ -193,27 +195,29 @@ func Open(dir string) (*Home, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
-	if h.Identity, err = parseIdentity(b); err != nil {
-		return nil, fmt.Errorf("open home: %s: %w", h.Path(FileNode), err)
+	if opened.Identity, err = parseIdentity(b); err != nil {
+		return nil, fmt.Errorf("open home: %s: %w", opened.Path(FileNode), err)
 	}
 
-	nodeKey, err := keyfile.Open(h.Path(FileNodeKey), nil)
+	nodeKey, err := keyfile.Open(opened.Path(FileNodeKey), nil)
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
 
 	var ok bool
-	h.NodeKey, ok = nodeKey.(*pci.PrivateKey)
+	opened.NodeKey, ok = nodeKey.(*pci.PrivateKey)
 	if !ok {
-		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: an SSH agent can only hold the region's keys", h.Path(FileNodeKey))
+		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: "+
+			"an SSH agent can only hold the region's keys",
+			opened.Path(FileNodeKey))
 	}
-	if err := h.loadOptional(); err != nil {
+	if err := opened.loadOptional(); err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
-	if err := h.check(); err != nil {
+	if err := opened.check(); err != nil {
 		return nil, err
 	}
-	return h, nil
+	return opened, nil
 }
 
 // checkNotEmptied looks for empty files, which a power failure can leave shortly after the home was copied.
@@ -221,7 +225,9 @@ func (h *Home) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
 		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
-			return fmt.Errorf("open home: %s is empty, probably after a power failure: restore it from a copy of this home, or replace a voter with `bizra voter replace`", h.Path(name))
+			return fmt.Errorf("open home: %s is empty, probably after a power failure: "+
+				"restore it from a copy of this home, or replace a voter with `bizra voter replace`",
+				h.Path(name))
 		}
 	}
 	return nil
@@ -257,7 +263,9 @@ func (h *Home) loadOptional() error {
 func (h *Home) check() error {
 	if h.Document == nil {
 		if h.Identity.Role == RoleVoter {
-			return fmt.Errorf("open home: %s is missing, and a voter needs it: copy it from another node of the federation", h.Path(FileDocument))
+			return fmt.Errorf(
+				"open home: %s is missing, and a voter needs it: copy it from another node of the federation",
+				h.Path(FileDocument))
 		}
 		return nil
 	}
@@ -268,7 +276,8 @@ func (h *Home) check() error {
 	}
 
 	_, err := h.RegionKeys(h.Document)
-	if err == nil || r.KeysSince() > 0 || h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist) {
+	needsNoKeys := h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist)
+	if err == nil || r.KeysSince() > 0 || needsNoKeys {
 		return nil // such a voter does everything except sign; its status says why
 	}
 	return fmt.Errorf("open home: %w", err)
@@ -286,7 +295,8 @@ func (h *Home) Votes() bool {
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
 func (h *Home) SaveDocument(d *federation.Document) error {
 	if was := h.Document; was != nil && was.Version != d.Version {
-		if err := durable.Replace(h.Path(fmt.Sprintf(filePastDocument, was.Version)), append(was.Canonical(), '\n')); err != nil {
+		pastPath := h.Path(fmt.Sprintf(filePastDocument, was.Version))
+		if err := durable.Replace(pastPath, append(was.Canonical(), '\n')); err != nil {
 			return err
 		}
 	}
@@ -360,7 +370,9 @@ func checkUser(uid int, owner uint32, dir string) error {
 	if u, err := user.LookupId(fmt.Sprint(owner)); err == nil {
 		name = u.Username
 	}
-	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: run the command as that user, with `sudo -u %s`", ErrForeign, dir, name)
+	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: "+
+		"run the command as that user, with `sudo -u %s`",
+		ErrForeign, dir, name)
 }
 
 // WithAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
@@ -370,7 +382,7 @@ func WithAdvice(home string, err error) error {
 		return err
 	}
 
-	for _, c := range []struct {
+	for _, known := range []struct {
 		cause  error
 		advice string
 	}{
@@ -380,23 +392,27 @@ func WithAdvice(home string, err error) error {
 		},
 		{
 			syscall.EDQUOT,
-			"the user's disk quota is used up: raise it and start the node again; nothing that was acknowledged is lost",
+			"the user's disk quota is used up: raise it and start the node again; " +
+				"nothing that was acknowledged is lost",
 		},
 		{
 			syscall.EROFS,
-			"the file system is read-only, perhaps because the disk has a fault: check the kernel's log, make the file system writable, and start the node again",
+			"the file system is read-only, perhaps because the disk has a fault: check the kernel's log, " +
+				"make the file system writable, and start the node again",
 		},
 		{
 			syscall.EIO,
-			"the disk has a fault: check the kernel's log, and replace the voter with `bizra voter replace` if files are lost",
+			"the disk has a fault: check the kernel's log, and replace the voter with `bizra voter replace` if " +
+				"files are lost",
 		},
 		{
 			fs.ErrPermission,
-			"all files of the home must belong to the user who runs the node: give them to that user with `chown -R USER " + home + "`",
+			"all files of the home must belong to the user who runs the node: " +
+				"give them to that user with `chown -R USER " + home + "`",
 		},
 	} {
-		if errors.Is(file.Err, c.cause) {
-			return fmt.Errorf("%w: %s", err, c.advice)
+		if errors.Is(file.Err, known.cause) {
+			return fmt.Errorf("%w: %s", err, known.advice)
 		}
 	}
 

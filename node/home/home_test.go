@@ -109,7 +109,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 		"none":       {&[32]byte{1}, false},
 	} {
 		if got, err := h.HasDocument(c.digest); got != c.want || err != nil {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("HasDocument of %s: %v, %v; want %v", name, got, err, c.want)
 		}
 	}
 

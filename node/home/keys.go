@@ -25,7 +25,7 @@ func KeyFile(name string, since int64) string {
 // RegionKeys returns the keys that a federation document lists for the home's region. The error matches
 // [fs.ErrNotExist] if the home does not have them.
 func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
-	r, err := h.Region(d)
+	region, err := h.Region(d)
 	if err != nil {
 		return voters.RegionKeys{}, err
 	}
@@ -37,21 +37,23 @@ func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 		key  *pci.Signer
 		name string
 		want federation.Key
-	}{{&h.Keys.Log, FileLogKey, r.LogKey}, {&h.Keys.Cosign, FileCosignKey, r.CosignKey}} {
+	}{{&h.Keys.Log, FileLogKey, region.LogKey}, {&h.Keys.Cosign, FileCosignKey, region.CosignKey}} {
 		if *k.key != nil && (*k.key).Public() == k.want {
 			continue
 		}
 
-		path := h.Path(KeyFile(k.name, r.KeysSince()))
+		path := h.Path(KeyFile(k.name, region.KeysSince()))
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
-			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, or from the folder in which `bizra federation amend --new-keys` wrote it", path, fs.ErrNotExist)
+			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, "+
+				"or from the folder in which `bizra federation amend --new-keys` wrote it",
+				path, fs.ErrNotExist)
 		}
 		if err != nil {
 			return h.Keys, err
 		}
 		if key.Public() != k.want {
-			return h.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, r.Name)
+			return h.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, region.Name)
 		}
 		*k.key = key
 	}

@@ -67,7 +67,8 @@ func (n *Node) Up(ctx context.Context) error {
 		return err
 	}
 
-	n.node, n.URL = started, started.HTTPAddress()
+	n.node = started
+	n.URL = started.HTTPAddress()
 	n.http = n.URL[len("http://"):]
 	return node.AwaitReady(ctx, started)
 }

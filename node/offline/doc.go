@@ -1,7 +1,8 @@
 // Package offline checks and repairs the home of a node that is not running.
 //
 //   - [Fsck] and [FsckMirror] execute a ledger again and compare the result with the disk. They change nothing.
-//   - [Restore] fills the home of a new member from a backup. [Audit] executes a backup, or the ledger of a running node, in a folder of its own.
+//   - [Restore] fills the home of a new member from a backup.
+//   - [Audit] executes a backup, or the ledger of a running node, in a folder of its own.
 //   - [OpenRecovery] continues a region that has lost most of its disks, from one surviving home.
 //   - [Readmission] creates the federation document with which such a region returns to its federation.
 //

@@ -35,7 +35,9 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	case err != nil:
 		return report, fmt.Errorf("fsck: %w", err)
 	case half:
-		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: start its node once to complete it, then check again", dir)
+		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: "+
+			"start its node once to complete it, then check again",
+			dir)
 	}
 
 	report.Folder = h.Path(home.FolderState)
@@ -56,14 +58,17 @@ func FsckMirror(
 		return report, err
 	}
 	if h.Document == nil {
-		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: start its node once with --join", dir)
+		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: "+
+			"start its node once with --join",
+			dir)
 	}
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
 		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it",
 			regionName, dir)
 	}
 
-	report.Home, report.Folder = dir, h.Path(home.MirrorFolder(h.Document, regionName))
+	report.Home = dir
+	report.Folder = h.Path(home.MirrorFolder(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
 }

@@ -20,7 +20,9 @@ func Readmission(
 	h *home.Home, inForce *federation.Document, keeps federation.Kept, addresses []string,
 ) (*federation.Document, error) {
 	if !h.Votes() {
-		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, run `bizra region recover` first", h.Dir)
+		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, "+
+			"run `bizra region recover` first",
+			h.Dir)
 	}
 
 	next, err := nextGeneration(h, inForce)

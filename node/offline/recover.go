@@ -44,7 +44,10 @@ const (
 // RecoveryConfig says which home the region continues with.
 type RecoveryConfig struct {
 	Home string
-	Join []string // multiaddrs with /p2p/ID of further nodes that may have more entries; those in the home's address book are always asked
+
+	// Join has multiaddrs with /p2p/ID of further nodes that may have more entries.
+	// Those in the home's address book are always asked.
+	Join []string
 	// Texts is a directory with the texts of a backup. They are copied to the survivor. It may be "".
 	Texts string
 	Log   *slog.Logger
@@ -65,7 +68,8 @@ type Recovery struct {
 	cosigners []pci.Signer // further operators who must sign
 
 	replaces federation.Key // lost voter that a member replaces; zero on a voter
-	kept     int64          // entries that the region has certainly committed; the rest of Raft's log may have been overwritten
+	// kept counts the entries that are certainly committed; the rest of Raft's log may have been overwritten.
+	kept int64
 
 	Report RecoveryReport
 }
@@ -203,12 +207,14 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 			r.introduce(ctx, n.id)
 			switch s, err := asker.Status(ctx, n.id); {
 			case errors.Is(err, p2p.ErrCallRefused):
-				n.Error, alive[i] = "it runs, but does not know this node", n.Votes
+				n.Error = "it runs, but does not know this node"
+				alive[i] = n.Votes
 			case err != nil:
 				n.Error = "it does not answer"
 				r.log.Debug("a node does not answer", "peer", n.id, "error", err)
 			default:
-				n.Entries, alive[i] = s.Entries, n.Votes && s.Role != "" && s.Role != raft.Shutdown.String()
+				n.Entries = s.Entries
+				alive[i] = n.Votes && s.Role != "" && s.Role != raft.Shutdown.String()
 			}
 
 			return ctx.Err()
@@ -231,7 +237,8 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 		running++ // this node can be started too
 	}
 	if 2*running > voters {
-		return fmt.Errorf("%w: %v answer, which makes %d of %d with this node. Start this node again: nothing is lost. If a voter is broken, replace it with `bizra voter replace`",
+		return fmt.Errorf("%w: %v answer, which makes %d of %d with this node. Start this node again: "+
+			"nothing is lost. If a voter is broken, replace it with `bizra voter replace`",
 			ErrMajorityAlive, names, running, voters)
 	}
 	return nil
@@ -363,9 +370,17 @@ func (r *Recovery) otherRegions() map[string][]peer.ID {
 // fetchFrom fetches entries from the first node that answers. It verifies and executes each entry.
 func (r *Recovery) fetchFrom(ctx context.Context, nodes ...peer.ID) error {
 	return follow.CatchUp(ctx, follow.Config{
-		Host: r.host, Region: r.home.Identity.Region, Replica: r.machine,
-		Peers: func() []peer.ID { return nodes }, Voters: func() []peer.ID { return nil }, // none is trusted, so all signatures are verified
-		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: follow.ParseEntries, Logger: r.log,
+		Host:    r.host,
+		Region:  r.home.Identity.Region,
+		Replica: r.machine,
+
+		Peers: func() []peer.ID { return nodes },
+		// No node is trusted as a voter, so all signatures are verified.
+		Voters:      func() []peer.ID { return nil },
+		OnAdvance:   func(int64, bool) {},
+		OnExecuted:  func(*fsm.Seal) {},
+		OpenEntries: follow.ParseEntries,
+		Logger:      r.log,
 	})
 }
 
@@ -383,7 +398,9 @@ func (r *Recovery) updateReport() error {
 		r.Report.Generation = doc.Version + 1
 	}
 
-	r.Report.Entries, r.Report.Root, r.Report.LogTime = r.machine.Size(), fmt.Sprintf("%x", root[:]), time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339)
+	r.Report.Entries = r.machine.Size()
+	r.Report.Root = fmt.Sprintf("%x", root[:])
+	r.Report.LogTime = time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339)
 	return errors.Join(err, v.Close())
 }
 
@@ -420,7 +437,8 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := r.machine.Close(); err != nil {
 		return err
 	}
-	if err := fsm.Check(ctx, r.store, fsm.Config{Region: r.Report.Region, Own: r.home.Document}, func(string, int64, int64) {}); err != nil {
+	stateConfig := fsm.Config{Region: r.Report.Region, Own: r.home.Document}
+	if err := fsm.Check(ctx, r.store, stateConfig, func(string, int64, int64) {}); err != nil {
 		return fmt.Errorf("recover the region: this disk is damaged: %w", err)
 	}
 	if err := errors.Join(r.store.Sync(), r.store.Close()); err != nil {
@@ -460,7 +478,8 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 			"kept":     r.kept,
 		}
 		if next != nil {
-			data["version"], data["digest"] = next.Version, fmt.Sprintf("%x", next.Digest())
+			data["version"] = next.Version
+			data["digest"] = fmt.Sprintf("%x", next.Digest())
 		}
 
 		proof, err := r.sign(operator, action.RegionRecover, data)

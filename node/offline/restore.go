@@ -27,20 +27,22 @@ func Restore(
 	progress func(done, total int64),
 	trusted ...*federation.Document,
 ) (report audit.Report, err error) {
-	h, err := home.Lock(dir)
+	locked, err := home.Lock(dir)
 	if err != nil {
 		return report, err
 	}
-	defer func() { err = errors.Join(err, h.Unlock()) }()
+	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
-	if h.Votes() {
-		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: restore into the home of a new member", dir)
+	if locked.Votes() {
+		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: "+
+			"restore into the home of a new member",
+			dir)
 	}
-	if _, err := os.Stat(h.Path(home.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(locked.Path(home.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
 		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
 	}
 
-	st, err := pebblestore.Open(h.Path(home.FolderRestoring), pebblestore.Options{
+	st, err := pebblestore.Open(locked.Path(home.FolderRestoring), pebblestore.Options{
 		Series:        fsm.Series(),
 		MemTableBytes: pebblestore.BusyMemTableBytes,
 		Logger:        slog.New(slog.DiscardHandler),
@@ -49,21 +51,22 @@ func Restore(
 		return report, fmt.Errorf("restore: %w", err)
 	}
 
-	for _, d := range slices.Concat(trusted, []*federation.Document{h.Document}) { // only the first audit has entries to execute
+	// Only the first audit has entries to execute.
+	for _, d := range slices.Concat(trusted, []*federation.Document{locked.Document}) {
 		report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: d, Progress: progress})
 		if err != nil {
 			break
 		}
 	}
 
-	if err == nil && report.Region != h.Identity.Region {
+	if err == nil && report.Region != locked.Identity.Region {
 		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
-			report.Region, dir, h.Identity.Region)
+			report.Region, dir, locked.Identity.Region)
 	}
 	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
 		return report, err
 	}
-	if err := os.Rename(h.Path(home.FolderRestoring), h.Path(home.FolderFollow)); err != nil {
+	if err := os.Rename(locked.Path(home.FolderRestoring), locked.Path(home.FolderFollow)); err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}
 	return report, durable.SyncDirs(dir)

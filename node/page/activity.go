@@ -88,7 +88,13 @@ func (r row) More() int { return max(0, len(r.unsaid())-chipsInLog) }
 
 // Icon returns the name of the decision's icon.
 func (r row) Icon() string {
-	return cmp.Or(map[string]string{client.CallDenied: "denied", client.CallWaiting: "clock", client.CallAsked: "clock"}[r.Decision], "done")
+	switch r.Decision {
+	case client.CallDenied:
+		return "denied"
+	case client.CallWaiting, client.CallAsked:
+		return "clock"
+	}
+	return "done"
 }
 
 func (r row) Verdict() string {
@@ -114,49 +120,49 @@ func (r row) Why() string {
 
 type chip struct{ Text, Class string }
 
-func (h *Handler) activity(q *request) (*content, error) {
-	f, err := newFilter(q.URL.Query(), q.now, filterNames()...)
+func (h *Handler) activity(req *request) (*content, error) {
+	filters, err := newFilter(req.URL.Query(), req.now, filterNames()...)
 	if err != nil {
 		return nil, err
 	}
 
-	p := &activityPage{
-		logPage: newLogPage("/activity", f, "person", "tool", "session", "by", "until"),
+	page := &activityPage{
+		logPage: newLogPage("/activity", filters, "person", "tool", "session", "by", "until"),
 		Local:   h.cfg.Calls != nil,
 	}
-	if q.state.err == nil {
-		p.Entries = q.state.Ledger.Size
+	if req.state.err == nil {
+		page.Entries = req.state.Ledger.Size
 	}
 
 	title := "Activity"
-	id := q.PathValue("id")
+	id := req.PathValue("id")
 	if id != "" {
-		if p.Call, err = h.call(q, id, f); err != nil {
+		if page.Call, err = h.call(req, id, filters); err != nil {
 			return nil, err
 		}
-		title = p.Call.AgentName() + ": " + cmp.Or(p.Call.Command, p.Call.Tool)
+		title = page.Call.AgentName() + ": " + cmp.Or(page.Call.Command, page.Call.Tool)
 	}
 
-	list, err := q.calls.List(q.Context(), f.query)
+	list, err := req.calls.List(req.Context(), filters.query)
 	if err != nil {
 		return nil, err
 	}
 
-	h.cfg.Region.AddCommands(q.Context(), list.Calls, q.token)
+	h.cfg.Region.AddCommands(req.Context(), list.Calls, req.token)
 	for i := range list.Calls {
 		c := &list.Calls[i]
-		r := q.row(c, f)
+		r := req.row(c, filters)
 		r.Chosen = c.ID == id
-		p.Rows = append(p.Rows, r)
+		page.Rows = append(page.Rows, r)
 	}
 
 	if list.Next != 0 {
-		p.Older = f.with("/activity", "before", strconv.FormatInt(list.Next, 10))
+		page.Older = filters.with("/activity", "before", strconv.FormatInt(list.Next, 10))
 	}
 
-	h.summarize(q, f, p)
-	p.Command = f.command(q.logFlags)
-	return &content{page: "activity", title: title, data: p}, nil
+	h.summarize(req, filters, page)
+	page.Command = filters.command(req.logFlags)
+	return &content{page: "activity", title: title, data: page}, nil
 }
 
 // summarize adds the summary, bars and filter menus, which need counts. If they are not available, the page still shows
@@ -255,7 +261,8 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 
 	say := &summary{
-		Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
+		Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " +
+			number(s.all) + plural(int(s.all), " call ", " calls ") + period + ".",
 	}
 	add := func(n int64, class, one, many, name, value string) {
 		if n > 0 {
@@ -269,8 +276,10 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 
 	add(s.decisions[client.CallDenied], "stop", " was denied", " were denied", "decision", client.CallDenied)
-	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision", client.CallWaiting)
-	add(s.decisions[client.CallObserved], "", " would have been denied", " would have been denied", "decision", client.CallObserved)
+	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision",
+		client.CallWaiting)
+	add(s.decisions[client.CallObserved], "", " would have been denied", " would have been denied", "decision",
+		client.CallObserved)
 
 	// Every call of a model has the label of its tier, which would hide one such as "production".
 	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool {
@@ -306,16 +315,16 @@ func (s *summary) join(more int) {
 const namedMax = 3 // agents in a sentence
 
 // sayWho returns a summary that names the agents whose calls the filters select.
-func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
+func (h *Handler) sayWho(q *request, filters *filter) (*summary, error) {
 	period := ""
-	if since := f.values.Get("since"); since != "" {
+	if since := filters.values.Get("since"); since != "" {
 		period = " " + periodOf(since)
 	}
-	if f.values.Has("until") {
-		period += " until " + f.values.Get("until")
+	if filters.values.Has("until") {
+		period += " until " + filters.values.Get("until")
 	}
 
-	query := f.query
+	query := filters.query
 	query.Before = 0
 	query.Limit = 0
 	agents, err := q.calls.Agents(q.Context(), query)
@@ -332,14 +341,15 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 	}
 
 	say := &summary{
-		Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) + " such " + plural(int(calls), "call", "calls") + period + ":",
+		Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) +
+			" such " + plural(int(calls), "call", "calls") + period + ":",
 	}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID
 		if len(agents) > 1 {
 			text += " " + number(a.Calls)
 		}
-		say.Parts = append(say.Parts, part{Text: text, Link: f.with("/activity", "agent", a.AgentID)})
+		say.Parts = append(say.Parts, part{Text: text, Link: filters.with("/activity", "agent", a.AgentID)})
 	}
 
 	say.join(len(agents) - namedMax)

@@ -91,10 +91,10 @@ func (h *Handler) approvals(q *request) (*content, error) {
 // approvalsContent shows all waiting calls. For the call with this id, it shows the given step of the decision,
 // unless the person began the decision on a call with another digest.
 func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (*content, error) {
-	p := &approvalsPage{Fault: fault}
-	c := &content{page: "approvals", title: "Approvals", data: p}
+	page := &approvalsPage{Fault: fault}
+	shown := &content{page: "approvals", title: "Approvals", data: page}
 	if h.cfg.Approvals == nil {
-		return c, h.elsewhere(q, p)
+		return shown, h.elsewhere(q, page)
 	}
 
 	all, err := h.cfg.Approvals.Waiting(q.Context())
@@ -105,32 +105,35 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 	for _, w := range all {
 		a := newAsk(q, w)
 		switch {
-		case w.ID != id || w.Approved || w.Warning != "" && step != "deny":
+		case w.ID != id, w.Approved, w.Warning != "" && step != "deny":
 		case digest != "" && digest != w.Digest:
-			p.Fault = format.Capital(ErrChanged.Error()) + "."
+			page.Fault = format.Capital(ErrChanged.Error()) + "."
 		default:
-			a.Step, a.Fault, p.Fault = step, fault, ""
+			a.Step = step
+			a.Fault = fault
+			page.Fault = ""
 		}
 
 		if w.Approved {
-			p.Approved = append(p.Approved, a)
+			page.Approved = append(page.Approved, a)
 		} else {
-			p.Asks = append(p.Asks, a)
+			page.Asks = append(page.Asks, a)
 		}
 	}
 
-	switch n := len(p.Asks); n {
+	switch n := len(page.Asks); n {
 	case 0:
-		p.Lead = "Nothing waits for a person."
+		page.Lead = "Nothing waits for a person."
 	case 1:
-		p.Lead = "One call waits for a person."
-		p.Text = "It has not run. The agent continues with other work, and may repeat the call after you approve it."
+		page.Lead = "One call waits for a person."
+		page.Text = "It has not run. The agent continues with other work, and may repeat the call after you approve it."
 	default:
-		p.Lead = format.Number(int64(n)) + " calls wait for a person."
-		p.Text = "They have not run. The agents continue with other work, and may repeat a call after you approve it."
+		page.Lead = format.Number(int64(n)) + " calls wait for a person."
+		page.Text = "They have not run. The agents continue with other work, and may repeat a call after " +
+			"you approve it."
 	}
 
-	return c, nil
+	return shown, nil
 }
 
 // elsewhere lists waiting calls of other machines. They can be approved only there.
@@ -161,26 +164,28 @@ func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
 	return nil
 }
 
-func newAsk(q *request, w Waiting) ask {
-	a := ask{Waiting: w, Since: q.clock(w.At.Format(time.RFC3339)), Title: "Make a call"}
-	input := slices.Clone(w.Input)
-	slices.SortStableFunc(input, func(x, y Argument) int { return len(x.Text) - len(y.Text) }) // the name of a file before its content
+func newAsk(req *request, waiting Waiting) ask {
+	question := ask{Waiting: waiting, Since: req.clock(waiting.At.Format(time.RFC3339)), Title: "Make a call"}
+	input := slices.Clone(waiting.Input)
+
+	// Short arguments come first, so that the name of a file is before its content.
+	slices.SortStableFunc(input, func(x, y Argument) int { return len(x.Text) - len(y.Text) })
 	for _, arg := range input {
 		switch arg.Name {
 		case "command":
-			a.Command = piecesOf(arg.Text, "")
+			question.Command = piecesOf(arg.Text, "")
 		case "description":
-			a.Claim = arg.Text
+			question.Claim = arg.Text
 		default:
-			a.Others = append(a.Others, argument{arg.Name, piecesOf(arg.Text, "")})
+			question.Others = append(question.Others, argument{arg.Name, piecesOf(arg.Text, "")})
 		}
 	}
 
-	if len(w.Effects) > 0 {
-		a.Title = format.Capital(describe.To(slices.MinFunc(w.Effects, effect.BySeverity)))
+	if len(waiting.Effects) > 0 {
+		question.Title = format.Capital(describe.To(slices.MinFunc(waiting.Effects, effect.BySeverity)))
 	}
 
-	for _, e := range w.Effects {
+	for _, e := range waiting.Effects {
 		t := touch{
 			Text: format.Capital(describe.To(effect.Effect{
 				Does:  e.Does,
@@ -193,18 +198,18 @@ func newAsk(q *request, w Waiting) ask {
 		if e.Does == effect.Delete && e.Lost {
 			t.Note = "cannot be undone"
 			t.Class = "wait"
-			a.Final = true
+			question.Final = true
 		}
 
-		a.Touches = append(a.Touches, t)
+		question.Touches = append(question.Touches, t)
 	}
 
-	left := w.Ends.Sub(q.now)
-	a.Left = format.Duration(max(left, 0))
-	if whole := w.Ends.Sub(w.At); whole > 0 {
-		a.LeftPercent = int(100 * left / whole)
+	left := waiting.Ends.Sub(req.now)
+	question.Left = format.Duration(max(left, 0))
+	if whole := waiting.Ends.Sub(waiting.At); whole > 0 {
+		question.LeftPercent = int(100 * left / whole)
 	}
-	return a
+	return question
 }
 
 const (
@@ -263,7 +268,8 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-var errTries = errors.New("there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
+var errTries = errors.New(
+	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
 
 func (h *Handler) decided(r *http.Request, id, digest, step string) error {
 	if step == "deny" {

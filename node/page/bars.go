@@ -67,12 +67,12 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 		first = max(0, n-barsMax/4) // a few wide bars would look like many calls
 	}
 
-	b := &bars{
+	chart := &bars{
 		Width: (n - first) * barWidth,
 		Title: fmt.Sprintf("Calls in every %v", strings.TrimSuffix(strings.TrimSuffix(step.String(), "0s"), "0m")),
 	}
 	add := func(i int, height float64, class string) {
-		b.Bars = append(b.Bars, bar{
+		chart.Bars = append(chart.Bars, bar{
 			X:      (i - first) * barWidth,
 			Y:      fmt.Sprintf("%.1f", barHeight-height),
 			Height: fmt.Sprintf("%.1f", height),
@@ -98,9 +98,9 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 
 	from := since.Add(time.Duration(first) * step)
 	for i := range 4 {
-		b.Labels = append(b.Labels, from.Add(until.Sub(from)*time.Duration(i)/3).Format(form))
+		chart.Labels = append(chart.Labels, from.Add(until.Sub(from)*time.Duration(i)/3).Format(form))
 	}
-	return b
+	return chart
 }
 
 // number formats a number with thousands separators: 48,285.

@@ -23,16 +23,16 @@ type callDetail struct {
 	ApproveCommand string
 }
 
-func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
-	c, err := q.calls.Get(q.Context(), id)
+func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) {
+	c, err := req.calls.Get(req.Context(), id)
 	if err != nil {
 		return nil, err
 	}
 
 	one := []client.Call{*c}
-	h.cfg.Region.AddCommands(q.Context(), one, q.token)
+	h.cfg.Region.AddCommands(req.Context(), one, req.token)
 	c = &one[0]
-	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
+	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
 	d.Pieces = piecesOf(c.Command, c.Part)
 	d.Where = c.Folder
 	if c.Host != "" {
@@ -45,11 +45,11 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 		}
 	}
 
-	if d.Around, err = q.around(c, f); err != nil {
+	if d.Around, err = req.around(c, f); err != nil {
 		return nil, err
 	}
 	if c.Entry != nil {
-		d.Proof = h.proofOf(q, *c.Entry, "/activity", "call", c.ID)
+		d.Proof = h.proofOf(req, *c.Entry, "/activity", "call", c.ID)
 	}
 	return d, nil
 }

@@ -21,7 +21,8 @@ func docsFuncs() template.FuncMap {
 		"base": path.Base, "upper": strings.ToUpper,
 		"has": func(list any, one string) bool { l, _ := list.([]any); return slices.Contains(l, any(one)) },
 		"anchor": func(name string) string {
-			return strings.ToLower(strings.Join(strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }), "-"))
+			words := strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+			return strings.ToLower(strings.Join(words, "-"))
 		},
 	}
 }

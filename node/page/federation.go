@@ -54,32 +54,36 @@ func (p *networkPage) Upright() bool {
 // Ring places the own region in the center, and the others around it.
 func (p *networkPage) Ring() (discs []disc) {
 	others := float64(len(p.Rows) - 1)
-	for i, r := range p.Rows {
-		d := disc{regionRow: r, Name: format.Clip(r.Region, 12), R: 29, Dot: 4.5}
+	for i, row := range p.Rows {
+		drawn := disc{regionRow: row, Name: format.Clip(row.Region, 12), R: 29, Dot: 4.5}
 		turn := float64(i) - 0.5
 		switch {
 		case i == 0:
-			d.R = 42
+			drawn.R = 42
 		case p.Roomy():
-			d.At, d.Halfway = around(turn, others, 172, 140), around(turn, others, 94, 80)
+			drawn.At = around(turn, others, 172, 140)
+			drawn.Halfway = around(turn, others, 94, 80)
 		default:
-			d.At, d.R, d.Dot, d.Turn = around(turn, others, 165, 165), min(18, math.Round(4400/others)/10), 2.5, math.Round(math.Mod(360*turn/others, 180)-90)
+			drawn.At = around(turn, others, 165, 165)
+			drawn.R = min(18, math.Round(4400/others)/10)
+			drawn.Dot = 2.5
+			drawn.Turn = math.Round(math.Mod(360*turn/others, 180) - 90)
 		}
 
-		for v, n := 0, min(r.Voters, voterDotsMax); v < n && d.R > 10; v++ {
-			dot := around(float64(v), float64(n), 0.6*d.R, 0.6*d.R)
-			if v >= r.VotersAlive {
+		for v, n := 0, min(row.Voters, voterDotsMax); v < n && drawn.R > 10; v++ {
+			dot := around(float64(v), float64(n), 0.6*drawn.R, 0.6*drawn.R)
+			if v >= row.VotersAlive {
 				dot.Class = "down"
-			} else if v == 0 && r.Leader != "" {
+			} else if v == 0 && row.Leader != "" {
 				dot.Class = "leader"
 			}
-			d.Dots = append(d.Dots, dot)
+			drawn.Dots = append(drawn.Dots, dot)
 		}
 
-		for m := 0; m < min(r.Members, memberDotsMax) && (i == 0 || p.Roomy()); m++ {
-			d.Around = append(d.Around, around(float64(m)+0.5, memberDotsMax, d.R+7, d.R+7))
+		for m := 0; m < min(row.Members, memberDotsMax) && (i == 0 || p.Roomy()); m++ {
+			drawn.Around = append(drawn.Around, around(float64(m)+0.5, memberDotsMax, drawn.R+7, drawn.R+7))
 		}
-		discs = append(discs, d)
+		discs = append(discs, drawn)
 	}
 
 	return discs

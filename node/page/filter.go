@@ -30,16 +30,16 @@ func filterNames() []string {
 type filterError struct{ error }
 
 func newFilter(values url.Values, now time.Time, names ...string) (*filter, error) {
-	f := &filter{values: url.Values{}}
+	filters := &filter{values: url.Values{}}
 	for _, name := range names {
 		if v := strings.TrimSpace(values.Get(name)); v != "" {
-			f.values.Set(name, v)
+			filters.values.Set(name, v)
 		}
 	}
 
-	f.shorthand(names)
-	get := f.values.Get
-	f.query = client.ActivityQuery{
+	filters.shorthand(names)
+	get := filters.values.Get
+	filters.query = client.ActivityQuery{
 		Agent:    get("agent"),
 		Person:   get("person"),
 		Decision: get("decision"),
@@ -51,10 +51,12 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Limit:    rowsMax,
 	}
 	if d := get("decision"); d != "" && !slices.Contains(client.CallDecisions(), d) {
-		return nil, filterError{fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(client.CallDecisions(), ", "))}
+		return nil, filterError{
+			fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(client.CallDecisions(), ", ")),
+		}
 	}
 
-	for name, at := range map[string]*time.Time{"since": &f.query.Since, "until": &f.query.Until} {
+	for name, at := range map[string]*time.Time{"since": &filters.query.Since, "until": &filters.query.Until} {
 		if text := get(name); text != "" {
 			var err error
 			if *at, err = format.ParseTime(text, now); err != nil {
@@ -68,10 +70,10 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		if err != nil || n < 1 {
 			return nil, filterError{fmt.Errorf("before is %.40q: it must be the number of a call or an entry", text)}
 		}
-		f.query.Before = n
+		filters.query.Before = n
 	}
 
-	return f, nil
+	return filters, nil
 }
 
 // selective reports whether there are filters other than the period.
@@ -220,8 +222,6 @@ func (f *filter) facet(path, name, title string, choices ...choice) facet {
 }
 
 func (f *filter) periods(path string) facet {
-	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"}, choice{Text: "Past 7 days", Link: "7d"}, choice{
-		Text: "Past 30 days",
-		Link: "30d",
-	})
+	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
+		choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})
 }

@@ -117,7 +117,8 @@ func (m tallies) of(name string) *tally {
 
 func (m tallies) sorted() []*tally {
 	return slices.SortedFunc(maps.Values(m), func(a, b *tally) int {
-		return cmp.Or(cmp.Compare(b.Flagged.Week(), a.Flagged.Week()), cmp.Compare(b.Flagged.Before(), a.Flagged.Before()), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(b.Flagged.Week(), a.Flagged.Week()),
+			cmp.Compare(b.Flagged.Before(), a.Flagged.Before()), cmp.Compare(a.Name, b.Name))
 	})
 }
 
@@ -130,7 +131,8 @@ func (h *Handler) governance(q *request) (*content, error) {
 	}
 
 	err := p.count(q, rules, agents)
-	if e, ok := errors.AsType[*client.Problem](err); ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden) {
+	e, ok := errors.AsType[*client.Problem](err)
+	if ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden) {
 		p.Closed = addressOf(q.Request)
 		err = nil
 	}
@@ -144,17 +146,17 @@ func (h *Handler) governance(q *request) (*content, error) {
 }
 
 // count reads the calls of two weeks and the scores of one.
-func (p *governancePage) count(q *request, rules, agents tallies) error {
-	today, err := format.ParseTime("today", q.now)
+func (p *governancePage) count(req *request, rules, agents tallies) error {
+	today, err := format.ParseTime("today", req.now)
 	if err != nil {
 		return err
 	}
 
 	first := today.Add(-(2*daysOfWeek - 1) * oneDay)
-	counts, err := q.calls.Counts(q.Context(), first, today.Add(oneDay-1), oneDay)
+	counts, err := req.calls.Counts(req.Context(), first, today.Add(oneDay-1), oneDay)
 	if err != nil { // with thousands of agents, one answer cannot hold the counts of all days
 		for from := first; !from.After(today); from = from.Add(oneDay) {
-			part, err := q.calls.Counts(q.Context(), from, from.Add(oneDay-1), oneDay)
+			part, err := req.calls.Counts(req.Context(), from, from.Add(oneDay-1), oneDay)
 			if err != nil {
 				return err
 			}
@@ -175,7 +177,7 @@ func (p *governancePage) count(q *request, rules, agents tallies) error {
 		p.All.add(&c, day, asks)
 	}
 
-	hours, err := q.calls.Scores(q.Context(), first.Add(daysOfWeek*oneDay), q.now, time.Hour)
+	hours, err := req.calls.Scores(req.Context(), first.Add(daysOfWeek*oneDay), req.now, time.Hour)
 	p.Scores = scoresOf(hours)
 	return err
 }

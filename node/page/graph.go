@@ -82,14 +82,14 @@ type nearCall struct {
 	Here                          bool
 }
 
-func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
-	if c.Session == "" {
+func (q *request) around(call *client.Call, filters *filter) (*nearCalls, error) {
+	if call.Session == "" {
 		return nil, nil //nolint:nilnil // a call without a session has no graph
 	}
 
 	before, err := q.calls.List(q.Context(), client.ActivityQuery{
-		Session: c.Session,
-		Before:  c.Number,
+		Session: call.Session,
+		Before:  call.Number,
 		Limit:   callsAround,
 	})
 	if err != nil {
@@ -97,19 +97,19 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 	}
 
 	after, err := q.calls.List(q.Context(), client.ActivityQuery{
-		Session: c.Session,
-		After:   c.Number,
+		Session: call.Session,
+		After:   call.Number,
 		Limit:   callsAround,
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	calls := append(append(slices.Clone(before.Calls), after.Calls...), *c)
+	calls := append(append(slices.Clone(before.Calls), after.Calls...), *call)
 	slices.SortFunc(calls, func(a, b client.Call) int { return cmp.Compare(a.Number, b.Number) })
-	a := &nearCalls{Graph: new(graph)}
+	near := &nearCalls{Graph: new(graph)}
 	if before.Next != 0 || after.Next != 0 {
-		a.Earlier = new(filter).with("/activity", "session", c.Session)
+		near.Earlier = new(filter).with("/activity", "session", call.Session)
 	}
 
 	last := map[string][]point{} // the last call that ran, by subagent
@@ -119,38 +119,43 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 
 	for i := range calls {
 		is := &calls[i]
-		s := nearCall{
+		shown := nearCall{
 			Text:  cmp.Or(is.Command, effectOf(is), is.Tool),
-			Link:  f.with("/activity/"+is.ID, "", ""),
+			Link:  filters.with("/activity/"+is.ID, "", ""),
 			Time:  q.clock(is.At),
-			Here:  is.ID == c.ID,
+			Here:  is.ID == call.ID,
 			Class: decisionClass(is.Decision),
-			Note:  map[string]string{client.CallDenied: "denied", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
+			Note: map[string]string{
+				client.CallDenied:  "denied",
+				client.CallWaiting: "waits",
+				client.CallAsked:   "asked",
+			}[is.Decision],
 		}
 
 		lane := 0
 		parent := last[is.Subagent]
 		if is.Subagent != "" {
-			lane, s.Note = 1, cmp.Or(s.Note, "helper")
+			lane = 1
+			shown.Note = cmp.Or(shown.Note, "helper")
 		}
 		if parent == nil {
 			parent = last[""]
 		}
-		if s.Class != "" {
+		if shown.Class != "" {
 			lane++
 		}
 
-		p := a.Graph.add(lane, "m "+s.Class, parent...)
-		if s.Class == "" {
+		p := near.Graph.add(lane, "m "+shown.Class, parent...)
+		if shown.Class == "" {
 			last[is.Subagent] = []point{p}
 		}
-		if s.Here {
-			a.Graph.Points = append(a.Graph.Points, point{p.Lane, p.Row, "here"})
+		if shown.Here {
+			near.Graph.Points = append(near.Graph.Points, point{p.Lane, p.Row, "here"})
 		}
-		a.Rows = append(a.Rows, s)
+		near.Rows = append(near.Rows, shown)
 	}
 
-	return a, nil
+	return near, nil
 }
 
 // effectOf returns the main effect of a call. A region knows it, but not the command.

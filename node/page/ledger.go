@@ -73,65 +73,75 @@ func (r entryRow) Words() action.Words {
 	return info.Words
 }
 
-func (h *Handler) ledger(q *request) (*content, error) {
-	f, err := newFilter(q.URL.Query(), q.now, "since", "until", "outcome", "gate", "agent", "action", "session", "text")
+func (h *Handler) ledger(req *request) (*content, error) {
+	filters, err := newFilter(req.URL.Query(), req.now, "since", "until", "outcome", "gate", "agent", "action",
+		"session", "text")
 	if err != nil {
 		return nil, err
 	}
-	if f.values.Has("text") {
-		f.values.Set("text", f.words()) // the search takes only whole words
+	if filters.values.Has("text") {
+		filters.values.Set("text", filters.words()) // the search takes only whole words
 	}
 
-	p := &ledgerPage{logPage: newLogPage("/ledger", f, "gate", "session", "until"), Flags: q.logFlags}
-	c := &content{page: "ledger", title: "Ledger", data: p}
-	if id := q.PathValue("id"); id != "" {
-		if p.Entry, err = h.entry(q, id, f); err != nil {
+	page := &ledgerPage{logPage: newLogPage("/ledger", filters, "gate", "session", "until"), Flags: req.logFlags}
+	shown := &content{page: "ledger", title: "Ledger", data: page}
+	if id := req.PathValue("id"); id != "" {
+		if page.Entry, err = h.entry(req, id, filters); err != nil {
 			return nil, err
 		}
-		c.title = "Entry " + number(p.Entry.Index)
+		shown.title = "Entry " + number(page.Entry.Index)
 	}
 
-	get := f.values.Get
-	list, err := h.cfg.Region.Entries(q.Context(), client.EntryQuery{
-		Since: f.query.Since, Until: f.query.Until, Before: f.query.Before, Outcome: get("outcome"),
-		Gate: client.Gate(get("gate")), Agent: get("agent"), Action: get("action"), Session: get("session"), Search: strings.ReplaceAll(get("text"), ",", ""), Limit: rowsMax,
-	}, q.token)
-	if err := cmp.Or(err, q.state.err); err != nil {
+	get := filters.values.Get
+	list, err := h.cfg.Region.Entries(req.Context(), client.EntryQuery{
+		Since:   filters.query.Since,
+		Until:   filters.query.Until,
+		Before:  filters.query.Before,
+		Outcome: get("outcome"),
+		Gate:    client.Gate(get("gate")),
+		Agent:   get("agent"),
+		Action:  get("action"),
+		Session: get("session"),
+		Search:  strings.ReplaceAll(get("text"), ",", ""),
+		Limit:   rowsMax,
+	}, req.token)
+	if err := cmp.Or(err, req.state.err); err != nil {
 		return nil, err
 	}
 
 	agents := map[string]int64{}
 	actions := map[string]int64{}
 	for i := range list.Entries {
-		r := q.entryRow(&list.Entries[i], f)
-		r.Chosen = p.Entry != nil && p.Entry.Index == r.Index
-		p.Rows = append(p.Rows, r)
-		p.Closed = p.Closed || r.Receipt != nil && r.Sent == nil
+		r := req.entryRow(&list.Entries[i], filters)
+		r.Chosen = page.Entry != nil && page.Entry.Index == r.Index
+		page.Rows = append(page.Rows, r)
+		withheld := r.Receipt != nil && r.Sent == nil
+		page.Closed = page.Closed || withheld
 		agents[r.AgentID]++
 		actions[r.Action]++
 	}
 
 	if list.Next != 0 {
-		p.Older = f.with(p.Path, "before", strconv.FormatInt(list.Next, 10))
+		page.Older = filters.with(page.Path, "before", strconv.FormatInt(list.Next, 10))
 	}
 
-	p.Facets = []facet{
-		f.periods(p.Path),
-		f.facet(p.Path, "outcome", "Outcome", choice{Text: "Any outcome"}, choice{Text: "Accepted", Link: client.OutcomeAccepted}, choice{
-			Text: "Denied",
-			Link: client.OutcomeDenied,
-		}),
-		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...),
-		f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...),
+	page.Facets = []facet{
+		filters.periods(page.Path),
+		filters.facet(page.Path, "outcome", "Outcome", choice{Text: "Any outcome"},
+			choice{Text: "Accepted", Link: client.OutcomeAccepted},
+			choice{Text: "Denied", Link: client.OutcomeDenied}),
+		filters.facet(page.Path, "agent", "Agent", choicesOf("Any agent", agents)...),
+		filters.facet(page.Path, "action", "Action", choicesOf("Any action", actions)...),
 	}
-	if len(p.Rows) > 0 && !f.selective() {
-		h.addSeals(q, p.Rows)
+	if len(page.Rows) > 0 && !filters.selective() {
+		h.addSeals(req, page.Rows)
 	}
-	return c, h.countProofs(q, f, p)
+	return shown, h.countProofs(req, filters, page)
 }
 
 func (q *request) entryRow(e *client.Entry, f *filter) entryRow {
-	link := f.with("/ledger/"+strconv.FormatInt(e.Index, 10), "before", q.URL.Query().Get("before")) // the list stays on its page
+	// The list stays on its page.
+	link := f.with("/ledger/"+strconv.FormatInt(e.Index, 10), "before", q.URL.Query().Get("before"))
 	return entryRow{Entry: e, Clock: q.clock(e.Time.String()), Link: link}
 }
 
@@ -146,52 +156,52 @@ func choicesOf(all string, counts map[string]int64) []choice {
 }
 
 // countProofs adds the numbers of the headline and of the gates.
-func (h *Handler) countProofs(q *request, f *filter, p *ledgerPage) error {
-	since, until := f.period(q.now)
-	counts, err := h.cfg.Region.GateCounts(q.Context(), since, until, stepOf(until.Sub(since)))
+func (h *Handler) countProofs(req *request, filters *filter, page *ledgerPage) error {
+	since, until := filters.period(req.now)
+	counts, err := h.cfg.Region.GateCounts(req.Context(), since, until, stepOf(until.Sub(since)))
 	if err != nil {
 		return err
 	}
 
 	refused := map[client.Gate]int64{}
 	for _, c := range counts.Counts {
-		p.Proofs += c.Proofs
+		page.Proofs += c.Proofs
 		refused[c.Gate] += c.Proofs
 	}
 
-	p.Denied = p.Proofs - refused[""]
+	page.Denied = page.Proofs - refused[""]
 	for code, n := range counts.Unrecorded {
 		if code == "REJECT_STATE_MISMATCH" {
-			p.MissedTips = n
+			page.MissedTips = n
 		} else {
 			refused[client.GateProof] += n
 		}
 	}
 
-	only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
-	p.Period = periodOf(f.values.Get("since"))
-	if text := f.values.Get("until"); text != "" {
+	only := filter{values: url.Values{"since": {cmp.Or(filters.values.Get("since"), "today")}}}
+	page.Period = periodOf(filters.values.Get("since"))
+	if text := filters.values.Get("until"); text != "" {
 		only.values.Set("until", text)
-		p.Period += " until " + text
+		page.Period += " until " + text
 	}
 
 	for _, g := range client.Gates() {
 		if slices.Contains(gatesOf(action.SessionTransition), g) || refused[g] > 0 {
-			p.Gates = append(p.Gates, gateCount{
+			page.Gates = append(page.Gates, gateCount{
 				g,
 				choice{
 					Count: refused[g],
-					Link:  only.with(p.Path, "gate", string(g)),
-					On:    string(g) == f.values.Get("gate"),
+					Link:  only.with(page.Path, "gate", string(g)),
+					On:    string(g) == filters.values.Get("gate"),
 				},
 			})
 		}
 	}
 
-	p.DeniedLink = only.with(p.Path, "outcome", client.OutcomeDenied)
-	p.Region = q.state.Region
-	p.Alone = len(q.state.Regions) == 0
-	p.Open = max(q.state.Ledger.Size-q.state.Attestation.Attested, 0)
+	page.DeniedLink = only.with(page.Path, "outcome", client.OutcomeDenied)
+	page.Region = req.state.Region
+	page.Alone = len(req.state.Regions) == 0
+	page.Open = max(req.state.Ledger.Size-req.state.Attestation.Attested, 0)
 	return nil
 }
 
@@ -278,35 +288,40 @@ func gatesOf(actionName string) []client.Gate {
 }
 
 func (h *Handler) entry(q *request, id string, f *filter) (*entryDetail, error) {
-	e, err := h.cfg.Region.Entry(q.Context(), id, q.token)
+	entry, err := h.cfg.Region.Entry(q.Context(), id, q.token)
 	if err != nil {
 		return nil, err
 	}
 
-	d := &entryDetail{entryRow: q.entryRow(e, f), Back: f.with("/ledger", "before", q.URL.Query().Get("before"))}
-	d.Proof = h.proofOf(q, e.Index, "/ledger", "entry", strconv.FormatInt(e.Index, 10))
-	if e.Sent == nil && d.Proof != nil { // only a proof has a bundle, and only readers get it
-		d.Proof.Link = ""
+	detail := &entryDetail{
+		entryRow: q.entryRow(entry, f),
+		Back:     f.with("/ledger", "before", q.URL.Query().Get("before")),
+	}
+	detail.Proof = h.proofOf(q, entry.Index, "/ledger", "entry", strconv.FormatInt(entry.Index, 10))
+	if entry.Sent == nil && detail.Proof != nil { // only a proof has a bundle, and only readers get it
+		detail.Proof.Link = ""
 	}
 
-	r := e.Receipt
+	r := entry.Receipt
 	if r == nil {
-		return d, nil
+		return detail, nil
 	}
 
-	d.Advice, d.Product = describe.Advice(r), r.Fate != nil && describe.IsProduct(r.Fate)
+	detail.Advice = describe.Advice(r)
+	detail.Product = r.Fate != nil && describe.IsProduct(r.Fate)
 	stopped := false
-	for _, g := range gatesOf(e.Action) {
+	for _, g := range gatesOf(entry.Action) {
 		// A session checks who may move it before the gates that lead to FATE.
-		early := e.Gate == client.GateStep && r.Fate == nil && (g == client.GateRules || g == client.GateNTU || g == client.GateFATE)
-		d.Way = append(d.Way, passage{
+		judgesStep := g == client.GateRules || g == client.GateNTU || g == client.GateFATE
+		early := entry.Gate == client.GateStep && r.Fate == nil && judgesStep
+		detail.Way = append(detail.Way, passage{
 			Gate:    g,
-			Found:   describe.Found(e, g),
-			Stop:    g == e.Gate,
+			Found:   describe.Found(entry, g),
+			Stop:    g == entry.Gate,
 			Reached: !stopped && !early,
 		})
-		stopped = stopped || g == e.Gate
+		stopped = stopped || g == entry.Gate
 	}
 
-	return d, nil
+	return detail, nil
 }

@@ -36,34 +36,36 @@ type giniChart struct {
 	Title, Text string
 }
 
-func (h *Handler) market(q *request) (*content, error) {
-	ctx, region, values := q.Context(), h.cfg.Region, q.URL.Query()
+func (h *Handler) market(req *request) (*content, error) {
+	ctx := req.Context()
+	region := h.cfg.Region
+	values := req.URL.Query()
 	from, _ := strconv.ParseInt(values.Get("from"), 10, 64) // anything but a number means the first page
 	before, _ := strconv.ParseInt(values.Get("before"), 10, 64)
-	p := &marketPage{Zone: q.now.Location(), Paged: from > 0 || before > 0 || values.Get("after") != ""}
-	c := &content{page: "market", title: "Market", data: p}
+	page := &marketPage{Zone: req.now.Location(), Paged: from > 0 || before > 0 || values.Get("after") != ""}
+	shown := &content{page: "market", title: "Market", data: page}
 	var err error
-	p.Market, err = region.Market(ctx)
+	page.Market, err = region.Market(ctx)
 	if errors.Is(err, client.ErrNotFound) {
-		p.Market = nil
-		return c, nil
+		page.Market = nil
+		return shown, nil
 	} else if err != nil {
 		return nil, err
 	}
 
 	var errs [4]error
 	var network *client.Network
-	p.Licenses, errs[0] = region.Licenses(ctx, max(0, from), marketRows)
-	p.Accounts, errs[1] = region.Holders(ctx, values.Get("after"), marketRows)
-	p.Epochs, errs[2] = region.Epochs(ctx, max(0, before), marketRows)
+	page.Licenses, errs[0] = region.Licenses(ctx, max(0, from), marketRows)
+	page.Accounts, errs[1] = region.Holders(ctx, values.Get("after"), marketRows)
+	page.Epochs, errs[2] = region.Epochs(ctx, max(0, before), marketRows)
 	network, errs[3] = region.Samples(ctx)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
 
-	p.Denied, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token)
+	page.Denied, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, req.token)
 	if err != nil {
-		p.Fault = format.Capital(reasonOf(err))
+		page.Fault = format.Capital(reasonOf(err))
 	}
 
 	var hour, settled []theme.Point
@@ -73,13 +75,15 @@ func (h *Handler) market(q *request) (*content, error) {
 		}
 	}
 
-	for _, e := range slices.Backward(p.Epochs.Epochs) {
+	for _, e := range slices.Backward(page.Epochs.Epochs) {
 		settled = append(settled, giniAt(e.Time.Time(), e.GiniBefore), giniAt(e.Time.Time(), e.GiniAfter))
 	}
 
-	p.chart("Gini coefficient of the past hour", "This node takes a sample every ten seconds while it runs.", "15:04:05", append(hour, giniAt(q.now, p.Gini)))
-	p.chart("Gini coefficient by settlement", "Before and after each settlement in the table below.", "Mon 15:04", settled)
-	return c, nil
+	page.chart("Gini coefficient of the past hour", "This node takes a sample every ten seconds while it runs.",
+		"15:04:05", append(hour, giniAt(req.now, page.Gini)))
+	page.chart("Gini coefficient by settlement", "Before and after each settlement in the table below.", "Mon 15:04",
+		settled)
+	return shown, nil
 }
 
 func giniAt(at time.Time, ppm int64) theme.Point {

@@ -73,7 +73,8 @@ func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
 	h.serve(w, r, func(q *request) (*content, error) {
 		c, err := h.memory(q)
 		if p, ok := c.data.(*memoryPage); ok {
-			c.status, p.Fault = http.StatusUnprocessableEntity, format.Capital(reasonOf(fault))
+			c.status = http.StatusUnprocessableEntity
+			p.Fault = format.Capital(reasonOf(fault))
 		}
 		return c, err
 	})

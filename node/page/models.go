@@ -44,9 +44,10 @@ type backendRow struct {
 	Here *Backend // nil unless this machine's gateway knows it
 }
 
-func (h *Handler) models(q *request) (_ *content, err error) {
-	p := &modelsPage{
-		request: q, Paged: q.FormValue("after") != "",
+func (h *Handler) models(req *request) (_ *content, err error) {
+	page := &modelsPage{
+		request: req,
+		Paged:   req.FormValue("after") != "",
 		Tiers: []*tier{
 			{Name: "edge", About: "the agent’s own machine"},
 			{Name: "local", About: "the team’s server"},
@@ -54,42 +55,43 @@ func (h *Handler) models(q *request) (_ *content, err error) {
 		},
 	}
 
-	p.Spending, err = h.cfg.Region.WithToken(q.token).Spending(q.Context(), "", q.FormValue("after"), ownerRows)
+	page.Spending, err = h.cfg.Region.WithToken(req.token).Spending(req.Context(), "", req.FormValue("after"),
+		ownerRows)
 	if isClosed(err) {
-		p.Spending = nil
+		page.Spending = nil
 	} else if err != nil {
 		return nil, err
 	}
 
-	recorded, err := h.cfg.Region.Calls(q.token).Models(q.Context())
+	recorded, err := h.cfg.Region.Calls(req.token).Models(req.Context())
 	switch {
 	case isClosed(err):
-		p.Closed = cmp.Or(q.logFlags, "--node URL")
+		page.Closed = cmp.Or(req.logFlags, "--node URL")
 	case err != nil:
-		p.Fault = format.Capital(reasonOf(err))
+		page.Fault = format.Capital(reasonOf(err))
 	default:
-		p.Models = *recorded
+		page.Models = *recorded
 	}
 
 	var here []Backend
 	if h.cfg.Backends != nil {
-		if here, err = h.cfg.Backends(q.Context()); err != nil {
-			p.Broken = format.Capital(err.Error())
+		if here, err = h.cfg.Backends(req.Context()); err != nil {
+			page.Broken = format.Capital(err.Error())
 		}
 	}
 
-	for _, t := range p.Tiers {
-		t.fill(p.Used, here)
-		addUse(&p.All, &t.Sum)
+	for _, t := range page.Tiers {
+		t.fill(page.Used, here)
+		addUse(&page.All, &t.Sum)
 	}
 
-	for i := range p.Audits {
-		if p.Audits[i].Verdict == "differs" {
-			p.Differ++
+	for i := range page.Audits {
+		if page.Audits[i].Verdict == "differs" {
+			page.Differ++
 		}
 	}
 
-	return &content{page: "models", title: "Models", data: p}, nil
+	return &content{page: "models", title: "Models", data: page}, nil
 }
 
 // isClosed reports whether a node refused a request because of who sent it.

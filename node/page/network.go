@@ -60,74 +60,82 @@ type nodeRow struct {
 	Skewed, DiskLow                                   bool
 }
 
-func (h *Handler) network(q *request) (*content, error) {
-	s := q.state
-	p := &networkPage{Problems: h.problems(q), Laptop: h.cfg.Document != "", Flags: q.logFlags}
-	c := &content{page: "network", title: "Network", data: p}
+func (h *Handler) network(req *request) (*content, error) {
+	s := req.state
+	page := &networkPage{Problems: h.problems(req), Laptop: h.cfg.Document != "", Flags: req.logFlags}
+	shown := &content{page: "network", title: "Network", data: page}
 	if s.err != nil {
-		return c, nil //nolint:nilerr // the page lists this as a problem
+		return shown, nil //nolint:nilerr // the page lists this as a problem
 	}
 
-	n, err := h.region.region.Network(q.Context())
+	n, err := h.region.region.Network(req.Context())
 	if err != nil {
 		return nil, err
 	}
 
-	p.Status = s.Status
-	p.Open = n.OpenMembership
-	p.Quorum = s.Attestation.Needed + 1
-	p.Spare, p.Working = s.Signing()-p.Quorum, s.Raft.Leader != "" || !slices.ContainsFunc(p.Problems, Problem.Urgent)
-	p.Own = &regionRow{}
-	p.Rows = []*regionRow{p.Own}
+	page.Status = s.Status
+	page.Open = n.OpenMembership
+	page.Quorum = s.Attestation.Needed + 1
+	page.Spare = s.Signing() - page.Quorum
+	page.Working = s.Raft.Leader != "" || !slices.ContainsFunc(page.Problems, Problem.Urgent)
+	page.Own = &regionRow{}
+	page.Rows = []*regionRow{page.Own}
 	for _, r := range n.Regions {
 		if row := s.regionRow(r); r.Region == s.Region {
-			*p.Own = *row
+			*page.Own = *row
 		} else {
-			p.Rows = append(p.Rows, row)
+			page.Rows = append(page.Rows, row)
 		}
 	}
 
-	p.addVoters(n.Nodes)
-	p.addMembers(n.Nodes)
-	p.addFigures(n)
-	p.Tree = h.tree(q)
-	return c, nil
+	page.addVoters(n.Nodes)
+	page.addMembers(n.Nodes)
+	page.addFigures(n)
+	page.Tree = h.tree(req)
+	return shown, nil
 }
 
 func (s *regionView) regionRow(n client.NetworkRegion) *regionRow {
-	r := &regionRow{NetworkRegion: n, RTT: millis(n.RTTMillis)}
+	row := &regionRow{NetworkRegion: n, RTT: millis(n.RTTMillis)}
 	if n.Voters > 0 { // a member knows only the sum of another region's nodes
-		r.Members = max(0, n.Alive-n.VotersAlive)
+		row.Members = max(0, n.Alive-n.VotersAlive)
 	}
 	if n.Time != 0 {
-		r.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
+		row.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
 	}
 
-	o := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
-	if i := slices.IndexFunc(s.Regions, func(o client.RegionStatus) bool { return o.Region == n.Region }); i >= 0 {
-		o = &s.Regions[i]
-		r.Mirror = &s.Regions[i]
+	status := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
+	if i := slices.IndexFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == n.Region }); i >= 0 {
+		status = &s.Regions[i]
+		row.Mirror = &s.Regions[i]
 	}
 
 	switch {
-	case o.Evidence:
-		r.State = "convicted"
-		r.Class = "stop"
-		r.Convicted = true
-	case o.Diverged != "":
-		r.State = "diverged"
-		r.Class = "stop"
-	case o.Refuses != "" || o.Denied:
-		r.State = "refuses"
-		r.Class = "stop"
-	case o.Silent:
-		r.State, r.Class, r.Leader, r.Voters, r.VotersAlive, r.Members = "silent", "wait", "", 0, 0, 0 // its last digest is out of date
-	case time.Duration(o.LagMillis)*time.Millisecond > behindMax:
-		r.State = "behind"
-		r.Class = "wait"
+	case status.Evidence:
+		row.State = "convicted"
+		row.Class = "stop"
+		row.Convicted = true
+	case status.Diverged != "":
+		row.State = "diverged"
+		row.Class = "stop"
+	case status.Refuses != "" || status.Denied:
+		row.State = "refuses"
+		row.Class = "stop"
+	case status.Silent:
+		row.State = "silent"
+		row.Class = "wait"
+
+		// The region's last digest is out of date.
+		row.Leader = ""
+		row.Voters = 0
+		row.VotersAlive = 0
+		row.Members = 0
+	case time.Duration(status.LagMillis)*time.Millisecond > behindMax:
+		row.State = "behind"
+		row.Class = "wait"
 	}
 
-	return r
+	return row
 }
 
 // addVoters lists the voters. A voter has just asked the others, and a member relies on the last roster of its leader.
@@ -140,57 +148,64 @@ func (p *networkPage) addVoters(peers []client.Peer) {
 		own.VotersAlive = 0
 	}
 
-	for _, v := range p.Voters {
+	for _, voter := range p.Voters {
 		var peer client.Peer
-		if i := slices.IndexFunc(peers, func(p client.Peer) bool { return p.NodeKey == v.NodeKey }); i >= 0 {
+		if i := slices.IndexFunc(peers, func(p client.Peer) bool { return p.NodeKey == voter.NodeKey }); i >= 0 {
 			peer = peers[i]
 		}
 
-		r := nodeRow{
-			Name:    cmp.Or(v.Name, v.PeerID),
-			Role:    "Follower",
-			Note:    v.Detail,
-			RTT:     millis(peer.RTTMillis),
-			Version: peer.Version,
-			Term:    v.Term,
-			Entries: v.Entries,
-		}
-		if v.NodeKey == p.NodeKey {
-			r.Term = p.Raft.Term
-			r.Entries = p.Ledger.Size
-			r.Version = p.Program
-			v.FreeBytes = cmp.Or(p.Disk, &client.DiskStatus{}).FreeBytes
-		} else if v.Entries > 0 {
-			r.setSkew(v.ClockMillis)
-		}
-
-		if v.FreeBytes > 0 {
-			r.Disk, r.DiskLow = format.Bytes(v.FreeBytes), p.Disk != nil && v.FreeBytes < diskLowTimes*p.Disk.MinBytes
-		}
-
+		row := p.voterRow(voter, &peer)
 		switch {
-		case v.Suffrage != client.RoleVoter:
-			r.Role = "Future voter"
-		case v.Silent || !asked && gone(&peer):
-			r = nodeRow{Name: r.Name, Role: "Down", Class: "stop"}
-		case v.Leader || !asked && r.Name == own.Leader:
-			r.Role = "Leader"
-			own.Leader = r.Name
+		case voter.Suffrage != client.RoleVoter:
+			row.Role = "Future voter"
+		case voter.Silent, !asked && gone(&peer):
+			row = nodeRow{Name: row.Name, Role: "Down", Class: "stop"}
+		case voter.Leader, !asked && row.Name == own.Leader:
+			row.Role = "Leader"
+			own.Leader = row.Name
 		case !asked && own.Leader == "":
-			r.Role = "Voter"
-		case v.NodeKey == p.NodeKey && p.Raft.State == "candidate":
-			r.Role = "Candidate"
+			row.Role = "Voter"
+		case voter.NodeKey == p.NodeKey && p.Raft.State == "candidate":
+			row.Role = "Candidate"
 		}
 
-		if asked && v.Suffrage == client.RoleVoter {
+		if asked && voter.Suffrage == client.RoleVoter {
 			own.Voters++
-			if !v.Silent {
+			if !voter.Silent {
 				own.VotersAlive++
 			}
 		}
 
-		p.Nodes = append(p.Nodes, r)
+		p.Nodes = append(p.Nodes, row)
 	}
+}
+
+// voterRow returns a voter's row, with the role of a follower.
+func (p *networkPage) voterRow(voter client.VoterStatus, peer *client.Peer) nodeRow {
+	row := nodeRow{
+		Name:    cmp.Or(voter.Name, voter.PeerID),
+		Role:    "Follower",
+		Note:    voter.Detail,
+		RTT:     millis(peer.RTTMillis),
+		Version: peer.Version,
+		Term:    voter.Term,
+		Entries: voter.Entries,
+	}
+	if voter.NodeKey == p.NodeKey {
+		row.Term = p.Raft.Term
+		row.Entries = p.Ledger.Size
+		row.Version = p.Program
+		voter.FreeBytes = cmp.Or(p.Disk, &client.DiskStatus{}).FreeBytes
+	} else if voter.Entries > 0 {
+		row.setSkew(voter.ClockMillis)
+	}
+
+	if voter.FreeBytes > 0 {
+		row.Disk = format.Bytes(voter.FreeBytes)
+		row.DiskLow = p.Disk != nil && voter.FreeBytes < diskLowTimes*p.Disk.MinBytes
+	}
+
+	return row
 }
 
 func (p *networkPage) addMembers(peers []client.Peer) {
@@ -201,11 +216,19 @@ func (p *networkPage) addMembers(peers []client.Peer) {
 
 	up := len(rows)
 	for _, m := range peers {
-		if m.State == "unknown" && !m.Connected || slices.ContainsFunc(p.Voters, func(v client.VoterStatus) bool { return v.NodeKey == m.NodeKey }) {
+		unheard := m.State == "unknown" && !m.Connected
+		isVoter := slices.ContainsFunc(p.Voters, func(v client.VoterStatus) bool { return v.NodeKey == m.NodeKey })
+		if unheard || isVoter {
 			continue
 		}
 
-		r := nodeRow{Name: cmp.Or(m.Name, m.PeerID), Role: "Member", RTT: millis(m.RTTMillis), Version: m.Version, Entries: int64(m.Entries)} //nolint:gosec // only shown
+		r := nodeRow{
+			Name:    cmp.Or(m.Name, m.PeerID),
+			Role:    "Member",
+			RTT:     millis(m.RTTMillis),
+			Version: m.Version,
+			Entries: int64(m.Entries), //nolint:gosec // only shown
+		}
 		if m.ClockMillis != nil {
 			r.setSkew(*m.ClockMillis)
 		}
@@ -250,12 +273,12 @@ func millis(ms float64) string {
 	return format.Duration(time.Duration(ms * float64(time.Millisecond)))
 }
 
-func (p *networkPage) addFigures(n *client.Network) {
+func (p *networkPage) addFigures(network *client.Network) {
 	add := func(name, value, note string, of func(*client.Sample) (y float64, measured bool)) *figure {
 		f := figure{name, value, note, theme.Chart{Label: name + " over the past hour"}}
-		for i := range n.Samples {
-			if y, measured := of(&n.Samples[i]); measured {
-				f.Points = append(f.Points, theme.Point{X: float64(n.Samples[i].Time), Y: y})
+		for i := range network.Samples {
+			if y, measured := of(&network.Samples[i]); measured {
+				f.Points = append(f.Points, theme.Point{X: float64(network.Samples[i].Time), Y: y})
 			}
 		}
 		p.Figures = append(p.Figures, f)
@@ -265,7 +288,10 @@ func (p *networkPage) addFigures(n *client.Network) {
 	latency := func(name string, hour client.Latency, of func(*client.Sample) client.Latency) {
 		note := "p99; median " + millis(hour.MedianMillis)
 		if hour.P99Millis == 0 {
-			note = map[bool]string{true: "none in the past hour", false: "only voters measure it"}[p.Role == client.RoleVoter]
+			note = "only voters measure it"
+			if p.Role == client.RoleVoter {
+				note = "none in the past hour"
+			}
 		}
 		add(name, cmp.Or(millis(hour.P99Millis), "–"), note, func(s *client.Sample) (float64, bool) {
 			return of(s).P99Millis, of(s).P99Millis > 0
@@ -274,7 +300,7 @@ func (p *networkPage) addFigures(n *client.Network) {
 
 	rate := 0.0
 	peak := 0.0
-	for _, s := range n.Samples {
+	for _, s := range network.Samples {
 		rate = s.Rate
 		peak = max(peak, s.Rate)
 	}
@@ -286,12 +312,14 @@ func (p *networkPage) addFigures(n *client.Network) {
 		size.Min = size.Points[0].Y
 	}
 
-	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("the hour’s peak: %.1f", peak), func(s *client.Sample) (float64, bool) {
-		return s.Rate, true
-	})
-	latency("Commit latency", n.Commit, func(s *client.Sample) client.Latency { return s.Commit })
-	latency("Certificate latency", n.Certificate, func(s *client.Sample) client.Latency { return s.Certificate })
-	add("Regions that sign", fmt.Sprintf("%d of %d", p.Signing(), len(p.Rows)), fmt.Sprintf("a certificate needs %d", p.Quorum),
+	add("New entries", fmt.Sprintf("%.1f/s", rate), fmt.Sprintf("the hour’s peak: %.1f", peak),
+		func(s *client.Sample) (float64, bool) {
+			return s.Rate, true
+		})
+	latency("Commit latency", network.Commit, func(s *client.Sample) client.Latency { return s.Commit })
+	latency("Certificate latency", network.Certificate, func(s *client.Sample) client.Latency { return s.Certificate })
+	add("Regions that sign", fmt.Sprintf("%d of %d", p.Signing(), len(p.Rows)),
+		fmt.Sprintf("a certificate needs %d", p.Quorum),
 		func(s *client.Sample) (float64, bool) { return float64(s.Signing), true }).Steps = true
 }
 
@@ -299,7 +327,11 @@ func (p *networkPage) addFigures(n *client.Network) {
 func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
 	e, err := h.cfg.Region.Evidence(r.Context(), r.PathValue("region"))
 	if err != nil {
-		http.Error(w, format.Capital(reasonOf(err)), map[bool]int{true: http.StatusNotFound, false: http.StatusBadGateway}[errors.Is(err, client.ErrNotFound)])
+		status := http.StatusBadGateway
+		if errors.Is(err, client.ErrNotFound) {
+			status = http.StatusNotFound
+		}
+		http.Error(w, format.Capital(reasonOf(err)), status)
 		return
 	}
 	w.Header().Set("Content-Type", client.MediaJSON)

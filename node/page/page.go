@@ -103,56 +103,58 @@ func New(cfg Config) (*Handler, error) {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 
-	h := &Handler{
+	handler := &Handler{
 		cfg:    cfg,
 		mux:    http.NewServeMux(),
 		pages:  map[string]*template.Template{},
 		region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)},
 	}
 
-	h.load()
-	home := h.ledger
+	handler.load()
+	home := handler.ledger
 	if cfg.Calls != nil { // on a laptop, people come for the calls of their agents
-		home = h.activity
+		home = handler.activity
 	}
 
 	for pattern, v := range map[string]view{
 		"GET /{$}":            home,
-		"GET /ledger":         h.ledger,
-		"GET /ledger/{id}":    h.ledger,
-		"GET /activity":       h.activity,
-		"GET /activity/{id}":  h.activity,
-		"GET /approvals":      h.approvals,
-		"GET /approvals/{id}": h.approvals,
-		"GET /network":        h.network,
-		"GET /sessions":       h.sessions,
-		"GET /sessions/{id}":  h.session,
-		"GET /governance":     h.governance,
-		"GET /market":         h.market,
-		"GET /models":         h.models,
-		"GET /memory":         h.memory,
-		"GET /memory/{id}":    h.memory,
-		"POST /memory":        h.memory,
-		"POST /memory/{id}":   h.memory,
-		"GET /verify":         h.verify,
+		"GET /ledger":         handler.ledger,
+		"GET /ledger/{id}":    handler.ledger,
+		"GET /activity":       handler.activity,
+		"GET /activity/{id}":  handler.activity,
+		"GET /approvals":      handler.approvals,
+		"GET /approvals/{id}": handler.approvals,
+		"GET /network":        handler.network,
+		"GET /sessions":       handler.sessions,
+		"GET /sessions/{id}":  handler.session,
+		"GET /governance":     handler.governance,
+		"GET /market":         handler.market,
+		"GET /models":         handler.models,
+		"GET /memory":         handler.memory,
+		"GET /memory/{id}":    handler.memory,
+		"POST /memory":        handler.memory,
+		"POST /memory/{id}":   handler.memory,
+		"GET /verify":         handler.verify,
 		"GET /":               func(*request) (*content, error) { return nil, errNoPage },
 	} {
-		h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { h.serve(w, r, v) })
+		handler.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { handler.serve(w, r, v) })
 	}
 
-	h.mux.HandleFunc("GET /activity/{id}/proof", h.proof)
-	h.mux.HandleFunc("GET /ledger/{id}/proof", h.proof)
-	h.mux.HandleFunc("GET /network/evidence/{region}", h.evidence)
-	h.mux.HandleFunc("GET /sessions/{id}/proof", h.proof)
-	h.mux.HandleFunc("GET /verify/federation.json", h.federationDocument)
-	h.mux.HandleFunc("POST /approvals/{id}", h.decide)
-	h.mux.HandleFunc("POST /memory/{id}/forget", h.forget)
-	h.mux.HandleFunc("GET /docs", h.docs())
-	h.mux.HandleFunc("GET /openapi.json", openAPI)
-	h.mux.HandleFunc("GET /static/{file}", h.static)
-	h.mux.HandleFunc("GET /static/", http.NotFound) // anybody may ask for static files, so no path below them leads to a page
-	h.safe = http.NewCrossOriginProtection().Handler(h.mux)
-	return h, nil
+	handler.mux.HandleFunc("GET /activity/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /ledger/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /network/evidence/{region}", handler.evidence)
+	handler.mux.HandleFunc("GET /sessions/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /verify/federation.json", handler.federationDocument)
+	handler.mux.HandleFunc("POST /approvals/{id}", handler.decide)
+	handler.mux.HandleFunc("POST /memory/{id}/forget", handler.forget)
+	handler.mux.HandleFunc("GET /docs", handler.docs())
+	handler.mux.HandleFunc("GET /openapi.json", openAPI)
+	handler.mux.HandleFunc("GET /static/{file}", handler.static)
+
+	// Anybody may ask for static files, so no path below them leads to a page.
+	handler.mux.HandleFunc("GET /static/", http.NotFound)
+	handler.safe = http.NewCrossOriginProtection().Handler(handler.mux)
+	return handler, nil
 }
 
 // load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
@@ -168,14 +170,25 @@ func (h *Handler) load() {
 
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
-	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": format.Capital, "sessionPath": sessionPath, "score": describe.Score}).ParseFS(files, "templates/shared/*.html"))
+	funcs := template.FuncMap{
+		"prose":       prose,
+		"number":      number,
+		"capital":     format.Capital,
+		"sessionPath": sessionPath,
+		"score":       describe.Score,
+	}
+	base := template.New("").Funcs(docsFuncs()).Funcs(funcs)
+	shared := template.Must(base.ParseFS(files, "templates/shared/*.html"))
 	for _, file := range own {
-		h.pages[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(template.Must(shared.Clone()).ParseFS(files, file))
+		name := strings.TrimSuffix(path.Base(file), ".html")
+		clone := template.Must(shared.Clone())
+		h.pages[name] = template.Must(clone.ParseFS(files, file))
 	}
 }
 
 // contentPolicy forbids content from other HTTP origins, inline scripts, and frames that contain the page.
-const contentPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+const contentPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // ServeHTTP implements [http.Handler].
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -238,18 +251,18 @@ func (f *frame) Wide() bool { return len(f.Section.Tabs) > 0 }
 func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
 
 func (h *Handler) newRequest(r *http.Request) (*request, error) {
-	q := &request{
+	req := &request{
 		Request:  r,
 		calls:    h.cfg.Calls,
 		logFlags: h.cfg.LogFlags,
 		now:      time.Now().In(zoneOf(r)),
 		state:    h.region.get(r.Context()),
 	}
-	if q.calls != nil {
-		return q, nil
+	if req.calls != nil {
+		return req, nil
 	}
-	if q.logFlags == "" {
-		q.logFlags = "--node " + format.Shell(addressOf(r))
+	if req.logFlags == "" {
+		req.logFlags = "--node " + format.Shell(addressOf(r))
 	}
 
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
@@ -263,9 +276,9 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 		}
 	}
 
-	q.calls = h.cfg.Region.Calls(token)
-	q.token = token
-	return q, nil
+	req.calls = h.cfg.Region.Calls(token)
+	req.token = token
+	return req, nil
 }
 
 // addressOf returns the node's address as the browser uses it.
@@ -305,30 +318,33 @@ func (h *Handler) render(r *http.Request, v view) (text []byte, status int) {
 	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag client.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
 
 	q, err := h.newRequest(r)
-	var c *content
+	var shown *content
 	if err == nil {
-		c, err = v(q)
+		shown, err = v(q)
 	}
 	if err != nil {
-		c = h.failed(r, err)
+		shown = h.failed(r, err)
 	}
-	f := &frame{Page: c.page, Title: c.title, Version: h.version, Data: c.data}
-	f.Menu, f.Section = menu(c.page)
+	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Data: shown.data}
+	f.Menu, f.Section = menu(shown.page)
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
 	if q != nil {
 		_, offset := q.now.Zone()
-		f.Offset, f.Problems, f.Waiting = offset/60, h.problems(q), h.waitingCount(q)
+		f.Offset = offset / 60
+		f.Problems = h.problems(q)
+		f.Waiting = h.waitingCount(q)
 		if q.state.err == nil {
 			f.Place = q.state.Region
 		}
 	}
 	f.Behind = behind.Load()
 	var b bytes.Buffer
-	if err := h.pages[c.page].ExecuteTemplate(&b, "page", f); err != nil {
+	if err := h.pages[shown.page].ExecuteTemplate(&b, "page", f); err != nil {
 		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)
-		return []byte("This page could not be written. The program's log has the cause.\n"), http.StatusInternalServerError
+		const message = "This page could not be written. The program's log has the cause.\n"
+		return []byte(message), http.StatusInternalServerError
 	}
-	return visible(b.Bytes()), cmp.Or(c.status, http.StatusOK)
+	return visible(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
 }
 
 var errNoPage = errors.New("there is no such page")
@@ -353,30 +369,37 @@ func subjectOf(r *http.Request) (one, many string) {
 }
 
 func (h *Handler) failed(r *http.Request, err error) *content {
-	p := &failedPage{}
+	page := &failedPage{}
 	one, many := subjectOf(r)
-	c := &content{page: "failed", title: "Not shown", data: p}
+	shown := &content{page: "failed", title: "Not shown", data: page}
 	_, filtered := errors.AsType[filterError](err)
 	refusal := new(client.Problem)
 	errors.As(err, &refusal)
 	switch {
 	case refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden:
-		c.status = http.StatusForbidden
-		p.Lead, p.Closed, p.Address = "Only holders of a reader key can see the "+many+".", true, addressOf(r)
+		shown.status = http.StatusForbidden
+		page.Lead = "Only holders of a reader key can see the " + many + "."
+		page.Closed = true
+		page.Address = addressOf(r)
 	case errors.Is(err, errNoPage):
-		c.status = http.StatusNotFound
-		p.Lead = "There is no such page."
-		p.Text = "The menu lists all pages."
-	case errors.Is(err, client.ErrNotFound) && r.PathValue("id") != "": // a list is missing only if the node has no index
-		c.status = http.StatusNotFound
-		p.Lead = "There is no such " + one + "."
-		p.Text = "It may be on the record of another region or machine."
+		shown.status = http.StatusNotFound
+		page.Lead = "There is no such page."
+		page.Text = "The menu lists all pages."
+	case errors.Is(err, client.ErrNotFound) && r.PathValue("id") != "":
+		// A list is missing only if the node has no index.
+		shown.status = http.StatusNotFound
+		page.Lead = "There is no such " + one + "."
+		page.Text = "It may be on the record of another region or machine."
 	case filtered || refusal.Status == http.StatusBadRequest:
-		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", format.Capital(reasonOf(err))
+		shown.status = http.StatusBadRequest
+		page.Lead = "This address selects no " + many + "."
+		page.Text = format.Capital(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
-		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", format.Capital(reasonOf(err))
+		shown.status = http.StatusBadGateway
+		page.Lead = "This cannot be shown now."
+		page.Text = format.Capital(reasonOf(err))
 	}
 
-	return c
+	return shown
 }

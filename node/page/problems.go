@@ -42,7 +42,8 @@ func (h *Handler) problems(q *request) []Problem {
 		return []Problem{
 			{
 				now, "The region does not answer",
-				"Agents are still guarded on their machines, and their records wait there. " + format.Capital(reasonOf(err)),
+				"Agents are still guarded on their machines, and their records wait there. " +
+					format.Capital(reasonOf(err)),
 				h.cfg.Unreachable,
 			},
 		}
@@ -64,7 +65,8 @@ func (s *regionView) problems() []Problem {
 		}
 	}
 
-	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(), s.federationProblems())
+	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(),
+		s.federationProblems())
 	slices.SortStableFunc(list, func(a, b Problem) int { return urgency(a) - urgency(b) })
 	return list
 }
@@ -83,7 +85,10 @@ func reasonOf(err error) string {
 func (s *regionView) ownProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
 	if s.Role == client.RoleVoter && s.Raft.Leader == "" {
-		add(now, "No voter leads region "+s.Region, "The region records nothing until most of its voters answer. Agents are still guarded, and their records wait.", "Start the voters that are down.")
+		add(now, "No voter leads region "+s.Region,
+			"The region records nothing until most of its voters answer. Agents are still guarded, "+
+				"and their records wait.",
+			"Start the voters that are down.")
 	} else if !s.Ready {
 		add(now, s.Node+" is not ready", format.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
 	}
@@ -91,20 +96,31 @@ func (s *regionView) ownProblems() (list []Problem) {
 	if d := s.Disk; d != nil {
 		switch {
 		case d.Low:
-			add(now, "The disk of "+s.Node+" is full", "It has "+format.Bytes(d.FreeBytes)+" left and accepts no records while it leads.", "Make room, or give it a larger disk.")
+			add(now, "The disk of "+s.Node+" is full",
+				"It has "+format.Bytes(d.FreeBytes)+" left and accepts no records while it leads.",
+				"Make room, or give it a larger disk.")
 		case d.MinBytes > 0 && d.FreeBytes < diskLowTimes*d.MinBytes:
-			add(thisWeek, "The disk of "+s.Node+" is filling up", "It has "+format.Bytes(d.FreeBytes)+" left. Below "+format.Bytes(d.MinBytes)+" it accepts no records while it leads.", "Make room, or give it a larger disk.")
+			add(thisWeek, "The disk of "+s.Node+" is filling up",
+				"It has "+format.Bytes(d.FreeBytes)+" left. Below "+format.Bytes(d.MinBytes)+
+					" it accepts no records while it leads.",
+				"Make room, or give it a larger disk.")
 		}
 	}
 
 	if why := s.Attestation.Unsigned; why != "" {
-		add(today, s.Node+" cannot sign for region "+s.Region, "Records are kept, but other regions attest them late while this node leads: "+why+".", "Make the key available, or let another voter lead: bizra voter transfer.")
+		add(today, s.Node+" cannot sign for region "+s.Region,
+			"Records are kept, but other regions attest them late while this node leads: "+why+".",
+			"Make the key available, or let another voter lead: bizra voter transfer.")
 	}
 	if p := s.Parent; p != nil && p.Error != "" {
-		add(today, "Region "+s.Region+" cannot anchor in its parent", "It goes on, but new entries do not reach the root: "+strings.TrimSuffix(p.Error, ".")+".", "If this lasts, ask the parent’s operators.")
+		add(today, "Region "+s.Region+" cannot anchor in its parent",
+			"It goes on, but new entries do not reach the root: "+strings.TrimSuffix(p.Error, ".")+".",
+			"If this lasts, ask the parent’s operators.")
 	}
 	if v := s.StateVersion; v.Newer > 0 {
-		add(thisWeek, s.Node+" has an old version of bizra", "Other nodes know newer rules. It stops when these come into force.", "Install the version that the others have.")
+		add(thisWeek, s.Node+" has an old version of bizra",
+			"Other nodes know newer rules. It stops when these come into force.",
+			"Install the version that the others have.")
 	}
 	return list
 }
@@ -130,17 +146,20 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		list = append(list, Problem{
 			thisWeek, name + " no longer votes, but its key is not retired",
 			"Whoever has it reads the ledgers of all regions.",
-			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name + " --out next.json`, and propose that document.",
+			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name +
+				" --out next.json`, and propose that document.",
 		})
 	}
 
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
-		client.ExpiresInvitation:  "Run `bizra federation invite`, and start the node again with the options that it prints, and --home.",
+		client.ExpiresInvitation: "Run `bizra federation invite`, and start the node again with the options that it " +
+			"prints, and --home.",
 	}
 	for _, e := range s.Expiries {
 		at, err := time.Parse(time.RFC3339, e.At)
-		what, date := "The "+e.What+" of "+s.Node, at.Format("2006-01-02 15:04 MST")
+		what := "The " + e.What + " of " + s.Node
+		date := at.Format("2006-01-02 15:04 MST")
 		switch left := at.Sub(s.at); {
 		case err != nil || left >= client.ExpiresSoon:
 		case left <= 0:
@@ -163,8 +182,10 @@ func (s *regionView) twinProblems() (list []Problem) {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
 		p := Problem{
 			now, "Two processes have the key of " + t.Name + where,
-			"One of them runs from a copy of its home. The voters tell the second one to stop, because it started later.",
-			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: replace the node and retire its key.",
+			"One of them runs from a copy of its home. The voters tell the second one to stop, " +
+				"because it started later.",
+			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: " +
+				"replace the node and retire its key.",
 		}
 		if t.Kind == client.TwinRegion {
 			p = Problem{
@@ -236,17 +257,22 @@ func offset(d time.Duration) string {
 func (s *regionView) federationProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
 	if s.Document.EndedBy > 0 {
-		add(now, "Region "+s.Region+" is no longer a part of the federation", "The other regions have removed or replaced it, and no longer attest its calls.", "Ask their operators. If a new region took its place, use its nodes.")
+		add(now, "Region "+s.Region+" is no longer a part of the federation",
+			"The other regions have removed or replaced it, and no longer attest its calls.",
+			"Ask their operators. If a new region took its place, use its nodes.")
 		return list
 	}
 	if len(s.Regions) > 0 && !slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return !r.Denied }) {
-		add(today, "All other regions refuse "+s.Node, "They have removed region "+s.Region+", or do not know this node yet. Its calls are recorded, but not attested.",
+		add(today, "All other regions refuse "+s.Node,
+			"They have removed region "+s.Region+", or do not know this node yet. Its calls are recorded, "+
+				"but not attested.",
 			"Ask their operators whether `bizra federation status` lists region "+s.Region+".")
 		return list
 	}
 
 	if s.Local != nil && s.Local.Local {
-		add(today, "No other region can be reached", "Region "+s.Region+" continues alone. Its records are attested later.", "Check the network of its nodes.")
+		add(today, "No other region can be reached",
+			"Region "+s.Region+" continues alone. Its records are attested later.", "Check the network of its nodes.")
 		return list
 	}
 
@@ -254,18 +280,27 @@ func (s *regionView) federationProblems() (list []Problem) {
 		behind := time.Duration(r.LagMillis) * time.Millisecond
 		switch {
 		case r.Evidence:
-			add(now, "Region "+r.Region+" signed two versions of its record that contradict each other", "The other regions no longer attest its records. Earlier certificates stay valid.",
-				"Send its agents to another region, and ask its operators whether somebody restored a backup or has their key.")
+			add(now, "Region "+r.Region+" signed two versions of its record that contradict each other",
+				"The other regions no longer attest its records. Earlier certificates stay valid.",
+				"Send its agents to another region, and ask its operators whether somebody restored a backup or "+
+					"has their key.")
 		case r.Diverged != "":
-			add(now, "The record of region "+r.Region+" breaks the rules", "This region repeated one of its decisions with another result, and no longer attests its records.", "Ask its operators which version of bizra they run.")
+			add(now, "The record of region "+r.Region+" breaks the rules",
+				"This region repeated one of its decisions with another result, and no longer attests its records.",
+				"Ask its operators which version of bizra they run.")
 		case r.Refuses != "":
-			add(now, "Region "+r.Region+" refuses to attest region "+s.Region, format.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
+			add(now, "Region "+r.Region+" refuses to attest region "+s.Region,
+				format.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
 		case r.Blamed != "":
-			add(today, "Most nodes of region "+r.Region+" send a record that cannot be repeated", "This region does not attest it until this ends.", "Ask its operators.")
+			add(today, "Most nodes of region "+r.Region+" send a record that cannot be repeated",
+				"This region does not attest it until this ends.", "Ask its operators.")
 		case r.Silent:
-			add(today, "Region "+r.Region+" does not answer", "Until it answers, it attests no calls of this region, and this region attests none of its calls.", "Ask its operators, or check the network.")
+			add(today, "Region "+r.Region+" does not answer",
+				"Until it answers, it attests no calls of this region, and this region attests none of its calls.",
+				"Ask its operators, or check the network.")
 		case behind > behindMax:
-			add(today, "Region "+r.Region+" is "+format.Duration(behind)+" behind", "Its newest calls are not attested here yet.", "If this grows, ask its operators.")
+			add(today, "Region "+r.Region+" is "+format.Duration(behind)+" behind",
+				"Its newest calls are not attested here yet.", "If this grows, ask its operators.")
 		}
 	}
 
@@ -277,8 +312,14 @@ func (s *regionView) federationProblems() (list []Problem) {
 	}
 
 	// A single checkpoint often waits for a moment. This is a problem only if regions are missing.
-	if a, spare := s.Attestation, len(s.Regions)-s.Attestation.Needed; len(a.Missing) > spare && (a.Waiting > 1 || a.Waiting == 1 && quiet > spare) {
-		add(now, "New calls of region "+s.Region+" are not attested", "Regions "+strings.Join(a.Missing, " and ")+" are missing. The calls are recorded, and are attested when enough regions are back.", "Ask the operators of these regions.")
+	a := s.Attestation
+	spare := len(s.Regions) - a.Needed
+	waitsForSilent := a.Waiting == 1 && quiet > spare
+	if len(a.Missing) > spare && (a.Waiting > 1 || waitsForSilent) {
+		add(now, "New calls of region "+s.Region+" are not attested",
+			"Regions "+strings.Join(a.Missing, " and ")+" are missing. The calls are recorded, "+
+				"and are attested when enough regions are back.",
+			"Ask the operators of these regions.")
 	}
 	return list
 }

@@ -106,29 +106,30 @@ type sessionPage struct {
 // span is a row of the time line: an entry, and the transitions that are folded into it.
 type span struct {
 	*client.Entry
-	End               *client.Entry // the last of those transitions, or the entry itself
-	Result            *client.Entry // the one that has the result of the call, or the entry itself
-	Class, Note       string
-	Back              int64   // entry to which a rollback returned, if the page has it
-	Millis            int64   // log time from a call to its result
-	Claimed           int64   // duration that the result claims, if it is longer: hooks send a call together with its result
+	End         *client.Entry // the last of those transitions, or the entry itself
+	Result      *client.Entry // the one that has the result of the call, or the entry itself
+	Class, Note string
+	Back        int64 // entry to which a rollback returned, if the page has it
+	Millis      int64 // log time from a call to its result
+	// Claimed is the duration that the result claims, if it is longer: hooks send a call together with its result.
+	Claimed           int64
 	X, Width          float64 // in percent
 	Used, Spent       string  // tokens of the budget, and of a model
 	UsedPercent, Edge float64
 }
 
-func (h *Handler) session(q *request) (*content, error) {
-	id := sessionID(q.Request)
+func (h *Handler) session(req *request) (*content, error) {
+	id := sessionID(req.Request)
 	region := h.cfg.Region
-	query := client.EntryQuery{Session: id, OldestFirst: !q.URL.Query().Has("before"), Limit: stepsMax}
-	query.From, _ = strconv.ParseInt(q.FormValue("from"), 10, 64)     // 0 is the start
-	query.Before, _ = strconv.ParseInt(q.FormValue("before"), 10, 64) // 0 is the end
-	found, err := region.ActiveSessions(q.Context(), id, 0, 1)
+	query := client.EntryQuery{Session: id, OldestFirst: !req.URL.Query().Has("before"), Limit: stepsMax}
+	query.From, _ = strconv.ParseInt(req.FormValue("from"), 10, 64)     // 0 is the start
+	query.Before, _ = strconv.ParseInt(req.FormValue("before"), 10, 64) // 0 is the end
+	found, err := region.ActiveSessions(req.Context(), id, 0, 1)
 	if err != nil || len(found.Sessions) == 0 || found.Sessions[0].ID != id {
 		return nil, cmp.Or(err, client.ErrNotFound)
 	}
 
-	list, err := region.Entries(q.Context(), query, q.token)
+	list, err := region.Entries(req.Context(), query, req.token)
 	if err != nil || len(list.Entries) == 0 {
 		return nil, cmp.Or(err, errNoPage)
 	}
@@ -138,30 +139,40 @@ func (h *Handler) session(q *request) (*content, error) {
 		slices.Reverse(entries)
 	}
 
-	p := &sessionPage{
-		sessionRow: q.sessionRow(&found.Sessions[0]), Every: q.FormValue("every") != "", Flags: q.logFlags,
-		First: entries[0].Index, Next: entries[len(entries)-1].Index + 1, Start: q.clock(entries[0].Time.String()),
+	page := &sessionPage{
+		sessionRow: req.sessionRow(&found.Sessions[0]),
+		Every:      req.FormValue("every") != "",
+		Flags:      req.logFlags,
+		First:      entries[0].Index,
+		Next:       entries[len(entries)-1].Index + 1,
+		Start:      req.clock(entries[0].Time.String()),
 	}
-	if p.Trace, err = region.Trace(q.Context(), id, p.First); err != nil {
+	if page.Trace, err = region.Trace(req.Context(), id, page.First); err != nil {
 		return nil, err
 	}
 
-	p.Later = p.Total.Entries - p.Before.Entries - int64(len(entries))
-	if p.Paged() && p.Denied > 0 {
-		next, err := region.Entries(q.Context(), client.EntryQuery{Session: id, Outcome: client.OutcomeDenied, From: p.First + 1, OldestFirst: true, Limit: 1}, q.token)
+	page.Later = page.Total.Entries - page.Before.Entries - int64(len(entries))
+	if page.Paged() && page.Denied > 0 {
+		next, err := region.Entries(req.Context(), client.EntryQuery{
+			Session:     id,
+			Outcome:     client.OutcomeDenied,
+			From:        page.First + 1,
+			OldestFirst: true,
+			Limit:       1,
+		}, req.token)
 		if err != nil {
 			return nil, err
 		}
 		for i := range next.Entries {
-			p.Denial = next.Entries[i].Index
+			page.Denial = next.Entries[i].Index
 		}
 	}
 
-	p.Attested = q.state.err == nil && p.Last.Index < q.state.Attestation.Attested
-	p.arrange(entries)
-	p.measure()
-	p.summarize()
-	return &content{page: "session", title: "Session " + id, data: p}, nil
+	page.Attested = req.state.err == nil && page.Last.Index < req.state.Attestation.Attested
+	page.arrange(entries)
+	page.measure()
+	page.summarize()
+	return &content{page: "session", title: "Session " + id, data: page}, nil
 }
 
 // Paged reports whether the session has entries that are not on this page.
@@ -181,11 +192,12 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 	}
 
 	for i := range entries {
-		e := &entries[i]
-		p.Withheld = p.Withheld || e.Sent == nil
-		lane, from := lanes.Add(e)
-		if at, has := tips[lane]; has && !p.Every && at.Row != above && p.Rows[at.Row].fold(e) {
-			made[e.Receipt.Head], p.Graph.Points[at.Row].Class = at, p.Rows[at.Row].Class
+		entry := &entries[i]
+		p.Withheld = p.Withheld || entry.Sent == nil
+		lane, from := lanes.Add(entry)
+		if at, has := tips[lane]; has && !p.Every && at.Row != above && p.Rows[at.Row].fold(entry) {
+			made[entry.Receipt.Head] = at
+			p.Graph.Points[at.Row].Class = p.Rows[at.Row].Class
 			continue
 		}
 
@@ -194,18 +206,19 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 			parents = append(parents, tips[l])
 		}
 
-		s := newSpan(e)
+		s := newSpan(entry)
 		at := p.Graph.add(lane, s.Class, parents...)
 		p.Rows = append(p.Rows, s)
-		if e.Gate != "" {
+		if entry.Gate != "" {
 			continue
 		}
 
-		tips[lane], made[e.Receipt.Head] = at, at
-		if to, has := made[e.Ancestor]; has {
+		tips[lane] = at
+		made[entry.Receipt.Head] = at
+		if to, has := made[entry.Ancestor]; has {
 			s.Back = p.Rows[to.Row].Index
 			p.Graph.back(at, to)
-		} else if e.Ancestor != "" {
+		} else if entry.Ancestor != "" {
 			p.Graph.back(at, point{Row: above})
 		}
 	}
@@ -225,9 +238,11 @@ func newSpan(e *client.Entry) *span {
 
 	switch ruling := e.Receipt.Ruling; {
 	case e.Gate == client.GateRules && ruling != nil:
-		s.Class, s.Note = "m stop", "would "+describe.To(ruling.Effect)
+		s.Class = "m stop"
+		s.Note = "would " + describe.To(ruling.Effect)
 	case e.Gate != "":
-		s.Class, s.Note = "m stop", e.Gate.Title()+", "+strings.ReplaceAll(e.Receipt.Reason, "-", " ")
+		s.Class = "m stop"
+		s.Note = e.Gate.Title() + ", " + strings.ReplaceAll(e.Receipt.Reason, "-", " ")
 	case e.To == "computing":
 		s.Class = "m"
 	case e.To == "failed", e.Ancestor != "":
@@ -240,8 +255,11 @@ func newSpan(e *client.Entry) *span {
 // fold adds the next step of the row's lane to the row, if it is the result of the row's call or only prepares the next
 // call.
 func (s *span) fold(e *client.Entry) bool {
-	result := s.To == "computing" && (e.To == "validated" || e.To == "failed" && slices.Contains([]string{"computing", "validated"}, s.End.To))
-	if e.Gate != "" || !result && !slices.Contains([]string{"committed", "recovered", "resumed", "active"}, e.To) {
+	failsCall := e.To == "failed" && slices.Contains([]string{"computing", "validated"}, s.End.To)
+	result := s.To == "computing" && (e.To == "validated" || failsCall)
+	prepares := slices.Contains([]string{"committed", "recovered", "resumed", "active"}, e.To)
+	foldable := e.Gate == "" && (result || prepares)
+	if !foldable {
 		return false
 	}
 
@@ -284,7 +302,9 @@ const ticks = 5 // intervals of a time axis
 // axis returns the ticks of a time axis that covers a number of milliseconds.
 func axis(covered float64) (list []theme.Tick) {
 	step := 100.0
-	for _, factor := range []float64{2, 2.5, 2, 2, 2.5, 2, 2, 3, 2, 2.5, 2, 2, 3, 2, 3, 4} { // from 0.1 s to a day, in round steps
+
+	// The factors lead from 0.1 s to a day, in round steps.
+	for _, factor := range []float64{2, 2.5, 2, 2, 2.5, 2, 2, 3, 2, 2.5, 2, 2, 3, 2, 3, 4} {
 		if step*ticks < covered {
 			step *= factor
 		}
@@ -310,7 +330,8 @@ func (p *sessionPage) measure() {
 	for _, s := range p.Rows {
 		ended := int64(s.Time-start) + s.Millis
 		took := min(max(s.Millis, s.Claimed), ended)
-		s.X, s.Width = percent(ended-took, p.Axis[ticks].At), percent(took, p.Axis[ticks].At)
+		s.X = percent(ended-took, p.Axis[ticks].At)
+		s.Width = percent(took, p.Axis[ticks].At)
 		s.Edge = s.X + s.Width
 		if spent := s.Result.Claims; spent != nil && spent.SpentTokens > 0 {
 			s.Spent = number(spent.SpentTokens)
@@ -323,9 +344,11 @@ func (p *sessionPage) measure() {
 		}
 		if all := got.Allocated; after.Left.Tokens < all.Tokens {
 			used := all.Tokens - after.Left.Tokens
-			s.Used, s.UsedPercent = number(used)+" of "+number(all.Tokens), percent(used, float64(all.Tokens))
+			s.Used = number(used) + " of " + number(all.Tokens)
+			s.UsedPercent = percent(used, float64(all.Tokens))
 		} else if used := all.TimeMillis - after.Left.TimeMillis; used > 0 {
-			s.Used, s.UsedPercent = fmt.Sprintf("%.1f of %.1f s", float64(used)/1000, all.TimeSeconds), percent(used, float64(all.TimeMillis))
+			s.Used = fmt.Sprintf("%.1f of %.1f s", float64(used)/1000, all.TimeSeconds)
+			s.UsedPercent = percent(used, float64(all.TimeMillis))
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 
 const (
 	pollInterval = 2 * time.Second // interval for checking an open page for changes
-	restTimes    = 50              // a page that is slow to render is checked less often, so that the node can do other work
+	// A page that is slow to render is checked less often, so that the node can do other work.
+	restTimes    = 50
 	writeTimeout = 10 * time.Second
 	retryMillis  = 2000
 )

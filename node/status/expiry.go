@@ -64,7 +64,8 @@ func (rp *Reporter) logExpiries(now time.Time) {
 	for _, what := range expiring() {
 		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiresSoon {
 			rp.expiryCheck = now.Add(expiryLogInterval)
-			rp.Logger.Warn("this node's "+what+" expires soon or has expired: `bizra status` says how to renew it", "expires", at.UTC().Format(time.RFC3339))
+			rp.Logger.Warn("this node's "+what+" expires soon or has expired: `bizra status` says how to renew it",
+				"expires", at.UTC().Format(time.RFC3339))
 		}
 	}
 }

@@ -70,7 +70,8 @@ func (a *Alarms) all(st *attest.MachineStatus) []wire.AlarmEvent {
 	return list
 }
 
-const evidenceText = "it signed two statements that contradict each other: it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
+const evidenceText = "it signed two statements that contradict each other: " +
+	"it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
 
 // Outlook returns what event streams report besides receipts.
 func (rp *Reporter) Outlook() (*wire.Outlook, error) {
@@ -122,30 +123,30 @@ func instantOf(millis int64) string {
 }
 
 // attestationStatus adds how much of this region's ledger is certified, and the information about other regions.
-func (rp *Reporter) attestationStatus(s *wire.Status) error {
-	slices.SortFunc(s.Regions, func(x, y wire.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
+func (rp *Reporter) attestationStatus(status *wire.Status) error {
+	slices.SortFunc(status.Regions, func(x, y wire.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
 	st := rp.Attest()
-	a := &s.Attestation
-	a.Needed = st.NeededEach
+	attestation := &status.Attestation
+	attestation.Needed = st.NeededEach
 	isVoter := rp.Roster.Raft() != nil // members never sign
 	if _, err := rp.Home.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
-		a.Unsigned = err.Error()
+		attestation.Unsigned = err.Error()
 	} else if isVoter && rp.Home.KeysInAgent(rp.Roster.Document()) {
-		a.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
+		attestation.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
 	}
 
-	s.Local = rp.localStatus()
+	status.Local = rp.localStatus()
 	for i := range st.Regions {
 		r := &st.Regions[i]
 		if r.Region == rp.Home.Identity.Region {
-			a.Evidence = r.Evidence
+			attestation.Evidence = r.Evidence
 			continue
 		}
 		if r.Missing > 0 {
-			a.Missing = append(a.Missing, r.Region)
+			attestation.Missing = append(attestation.Missing, r.Region)
 		}
 
-		of := regionStatusOf(s, r.Region)
+		of := regionStatusOf(status, r.Region)
 		of.Voted = r.Voted
 		of.Attested = r.Certified
 		of.Waiting = r.Waiting
@@ -158,38 +159,49 @@ func (rp *Reporter) attestationStatus(s *wire.Status) error {
 
 	for _, heard := range rp.Router.LocalOnly().Regions {
 		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.Home.Identity.Region {
-			of := regionStatusOf(s, heard.Region)
+			of := regionStatusOf(status, heard.Region)
 			of.Heard = instant(heard.Heard)
 			of.Connected = heard.Connected
 		}
 	}
 
-	markSilent(s, time.Now())
+	markSilent(status, time.Now())
 	return rp.readIfOpen(func(v *fsm.View) error {
-		if needs, err := v.NeedsKeys(); err != nil {
-			return err
-		} else if isVoter && needs {
-			a.Unsigned = "it needs new keys, because it was recovered or there is evidence against it: `bizra region readmit` makes them"
-		}
-
-		if isVoter {
-			if err := markPending(v, s.Regions); err != nil {
-				return err
-			}
-		}
-
-		next, err := v.Certified()
-		a.Waiting = v.Seals() - next
-		if err != nil || next == 0 {
-			return err
-		}
-
-		seal, err := v.SealAt(next - 1)
-		if err == nil {
-			a.Attested, a.Root, a.Time = seal.Size, hex.EncodeToString(seal.Root[:]), outcome.Time(seal.TimeMillis)
-		}
-		return err
+		return addAttested(v, status, isVoter)
 	})
+}
+
+// addAttested adds what the ledger says about attestation: missing keys, pending regions and the newest certificate.
+func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
+	attestation := &status.Attestation
+	needs, err := v.NeedsKeys()
+	if err != nil {
+		return err
+	}
+	if isVoter && needs {
+		attestation.Unsigned = "it needs new keys, because it was recovered or there is evidence against it: " +
+			"`bizra region readmit` makes them"
+	}
+
+	if isVoter {
+		if err := markPending(v, status.Regions); err != nil {
+			return err
+		}
+	}
+
+	next, err := v.Certified()
+	attestation.Waiting = v.Seals() - next
+	if err != nil || next == 0 {
+		return err
+	}
+
+	seal, err := v.SealAt(next - 1)
+	if err == nil {
+		attestation.Attested = seal.Size
+		attestation.Root = hex.EncodeToString(seal.Root[:])
+		attestation.Time = outcome.Time(seal.TimeMillis)
+	}
+	return err
 }
 
 const (
@@ -200,7 +212,9 @@ const (
 // markSilent marks the regions that are not connected and have sent nothing recently.
 func markSilent(s *wire.Status, now time.Time) {
 	limit := silentAfter
-	if s.Role == wire.RoleMember { // without a connection to another region, a member learns of it only from its digests
+
+	// Without a connection to another region, a member learns of it only from its digests.
+	if s.Role == wire.RoleMember {
 		limit = digestsMissedMax * gossip.DigestInterval(len(s.Regions)+1)
 	}
 
@@ -210,7 +224,9 @@ func markSilent(s *wire.Status, now time.Time) {
 	}
 	for i := range s.Regions {
 		r := &s.Regions[i]
-		r.Silent = r.Connected == 0 && !recent(r.Heard) && !recent(s.Started) // a node that has just started may not have received anything yet
+
+		// A node that has just started may not have received anything yet.
+		r.Silent = r.Connected == 0 && !recent(r.Heard) && !recent(s.Started)
 	}
 }
 
@@ -291,7 +307,11 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 		one.Role = p.Role
 		one.Connected = p.Connected
 		one.RTTMillis = p.LatencyMillis
-		one.State, one.Seen, one.Version, one.Entries, one.ClockMillis = p.State, instantOf(p.SeenMillis), p.Version, p.Entries, p.ClockMillis
+		one.State = p.State
+		one.Seen = instantOf(p.SeenMillis)
+		one.Version = p.Version
+		one.Entries = p.Entries
+		one.ClockMillis = p.ClockMillis
 		one.Score = p.Score
 		one.Muted = p.Muted
 		one.Probation = p.Probation
@@ -328,7 +348,8 @@ func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string
 	}
 
 	for id, name := range names {
-		if name != "" && users[name] > 1 || !plainName.MatchString(name) {
+		shared := name != "" && users[name] > 1
+		if shared || !plainName.MatchString(name) {
 			names[id] += "~" + id[len(id)-idTail:]
 		}
 	}
@@ -339,13 +360,13 @@ func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string
 // Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last
 // hour.
 func (rp *Reporter) Network(onlySamples bool) *wire.Network {
-	n := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenMembership: rp.OpenMembership}
-	n.Samples, n.Commit, n.Certificate = rp.History.read()
+	network := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenMembership: rp.OpenMembership}
+	network.Samples, network.Commit, network.Certificate = rp.History.read()
 	if onlySamples {
-		return n
+		return network
 	}
 
-	n.Nodes = rp.peers(nil, rp.Liveness.Neighbors())
+	network.Nodes = rp.peers(nil, rp.Liveness.Neighbors())
 	names := rp.Roster.ByID()
 	summaries := rp.Liveness.Summaries()
 	counts := rp.Liveness.Regions()
@@ -357,7 +378,8 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	}
 
 	for _, name := range rp.Roster.Document().RegionNames() {
-		sum, cert := summaries[name], rp.Certificates.Newest(name)
+		sum := summaries[name]
+		cert := rp.Certificates.Newest(name)
 		signers := checkpoint.Signers(string(cert.Note))
 		r := wire.NetworkRegion{
 			Region:      name,
@@ -374,10 +396,10 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 		if i := slices.IndexFunc(counts, func(c members.Region) bool { return c.Name == name }); i >= 0 {
 			r.Alive = counts[i].Alive
 		}
-		n.Regions = append(n.Regions, r)
+		network.Regions = append(network.Regions, r)
 	}
 
-	return n
+	return network
 }
 
 // timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
@@ -392,13 +414,13 @@ func timeOf(certificate []byte, now time.Time) outcome.Time {
 
 // Federation returns this node's knowledge about the next federation document.
 func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
-	f, err := rp.Chooser.Ledgers.Federation()
+	known, err := rp.Chooser.Ledgers.Federation()
 	if err != nil {
 		return nil, err
 	}
 
 	st := &wire.FederationStatus{
-		Version:   f.Document.Version,
+		Version:   known.Document.Version,
 		Regions:   []wire.FederationRegion{},
 		Proposals: []wire.Proposal{},
 	}
@@ -408,12 +430,16 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 		reasons[r.Region] = r.Reason
 	}
 
-	for _, listed := range f.Document.Regions {
-		r := wire.FederationRegion{Region: listed.Name, Version: f.Versions[listed.Name], Reason: reasons[listed.Name]}
+	for _, listed := range known.Document.Regions {
+		r := wire.FederationRegion{
+			Region:  listed.Name,
+			Version: known.Versions[listed.Name],
+			Reason:  reasons[listed.Name],
+		}
 		if r.Version == 0 && r.Reason == "" {
 			r.Reason = "this node has no copy of its ledger: ask a voter"
 		}
-		if c := f.Choices[r.Region]; c != nil {
+		if c := known.Choices[r.Region]; c != nil {
 			r.Round = c.Round()
 			if c.Committed.Round > 0 {
 				r.Committed = hex.EncodeToString(c.Committed.Digest[:])
@@ -423,9 +449,9 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 		st.Regions = append(st.Regions, r)
 	}
 
-	for _, p := range f.Proposals() {
+	for _, p := range known.Proposals() {
 		st.Proposals = append(st.Proposals, wire.Proposal{
-			Version:  f.Document.Version + 1,
+			Version:  known.Document.Version + 1,
 			Digest:   hex.EncodeToString(p.Digest[:]),
 			Needed:   p.Needed,
 			Approved: p.Approved,
@@ -446,9 +472,10 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 
 	var list []wire.RegionStatus
 	for _, st := range c.Status() {
-		r := wire.RegionStatus{
+		standsBy := st.Standby && st.Open
+		status := wire.RegionStatus{
 			Region:     st.Region,
-			Following:  st.Following || st.Standby && st.Open,
+			Following:  st.Following || standsBy,
 			Size:       st.Size,
 			LagEntries: st.LagEntries,
 			LagMillis:  st.LagMillis,
@@ -457,25 +484,26 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			Rebuilt:    st.Rebuilt,
 		}
 		if st.Seal != nil {
-			r.Seal = sealStatus(st.Seal)
+			status.Seal = sealStatus(st.Seal)
 		}
 		if !st.EarlyUntil.IsZero() {
-			r.EarlyUntil = st.EarlyUntil.UTC().Format(time.RFC3339Nano)
+			status.EarlyUntil = st.EarlyUntil.UTC().Format(time.RFC3339Nano)
 		}
 		if st.Blame != nil {
-			r.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
+			status.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
 		}
 
 		switch {
 		case st.Paused != "":
-			r.Reason = st.Paused
+			status.Reason = st.Paused
 		case !st.Open:
-			r.Reason = st.Error
+			status.Reason = st.Error
 		case !st.Following:
-			r.Reason, r.Denied = st.LastError, strings.Contains(st.LastError, p2p.ErrCallRefused.Error())
+			status.Reason = st.LastError
+			status.Denied = strings.Contains(st.LastError, p2p.ErrCallRefused.Error())
 		}
 
-		list = append(list, r)
+		list = append(list, status)
 	}
 
 	return list

@@ -99,7 +99,8 @@ func (h *History) add(s sample, commits []uint64) {
 		s.Rate = float64(max(0, s.Entries-last.Entries)) / s.Time.Time().Sub(last.Time.Time()).Seconds()
 	}
 
-	s.Commit, s.Certificate = s.commit.latency(), s.certificate.latency()
+	s.Commit = s.commit.latency()
+	s.Certificate = s.certificate.latency()
 	h.samples = slices.DeleteFunc(h.samples[max(0, len(h.samples)+1-samplesMax):], func(old sample) bool {
 		return s.Time.Time().Sub(old.Time.Time()) > time.Hour
 	})
@@ -116,7 +117,8 @@ func (h *History) read() (samples []wire.Sample, commit, certificate wire.Latenc
 	var all sample
 	for _, s := range h.samples {
 		samples = append(samples, s.Sample)
-		all.commit.bounds, all.certificate.bounds = s.commit.bounds, s.certificate.bounds
+		all.commit.bounds = s.commit.bounds
+		all.certificate.bounds = s.certificate.bounds
 		all.commit.add(s.commit.counts, nil)
 		all.certificate.add(s.certificate.counts, nil)
 	}
@@ -138,7 +140,7 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 		found, gini := gather(metrics)
 		commit := found["bizra_raft_commit_seconds"]
 		certificate := found["bizra_attest_certificate_seconds"]
-		s := sample{
+		taken := sample{
 			wire.Sample{
 				Time:    outcome.Time(time.Now().UnixMilli()),
 				Entries: st.Ledger.Size,
@@ -149,8 +151,8 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 			histogram{bounds: certificate.bounds},
 		}
 
-		s.certificate.add(certificate.counts, certificates)
-		s.commit.add(commit.counts, rp.History.Commits())
+		taken.certificate.add(certificate.counts, certificates)
+		taken.commit.add(commit.counts, rp.History.Commits())
 		was := commits
 		certificates = certificate.counts
 		commits = map[peer.ID][]uint64{}
@@ -160,11 +162,11 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 				commits[v.peer] = v.Commits
 			}
 			if was[v.peer] != nil { // a first reading may be older than an hour
-				s.commit.add(commits[v.peer], was[v.peer])
+				taken.commit.add(commits[v.peer], was[v.peer])
 			}
 		}
 
-		rp.History.add(s, commit.counts)
+		rp.History.add(taken, commit.counts)
 	}
 }
 
@@ -176,7 +178,8 @@ func gather(metrics prometheus.Gatherer) (found map[string]histogram, gini *floa
 		if m := f.GetMetric()[0].GetHistogram(); m != nil {
 			var h histogram
 			for _, b := range m.GetBucket() {
-				h.bounds, h.counts = append(h.bounds, b.GetUpperBound()), append(h.counts, b.GetCumulativeCount())
+				h.bounds = append(h.bounds, b.GetUpperBound())
+				h.counts = append(h.counts, b.GetCumulativeCount())
 			}
 			h.counts = append(h.counts, m.GetSampleCount())
 			found[f.GetName()] = h

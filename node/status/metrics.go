@@ -36,41 +36,49 @@ const snapshotFailed = "failed"
 
 // NewMetrics registers the metrics that events update. [Reporter.RegisterGauges] adds those that are read on demand.
 func NewMetrics(registry prometheus.Registerer) *Metrics {
-	s := instrument.New(registry, "bizra", nil)
+	set := instrument.New(registry, "bizra", nil)
 	buckets := prometheus.ExponentialBuckets
-	instrument.Register(s, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name: "bizra_ntu_seconds",
-		Help: "One NTU observation on this processor, measured at each scrape.", Buckets: buckets(0.000000025, 2, 10),
+	instrument.Register(set, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name:    "bizra_ntu_seconds",
+		Help:    "One NTU observation on this processor, measured at each scrape.",
+		Buckets: buckets(0.000000025, 2, 10),
 	})}))
-	layers := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "bizra_fsm_layer_seconds",
-		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11),
+	layers := instrument.Register(set, prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:    "bizra_fsm_layer_seconds",
+		Help:    "What one proof cost in a layer of the state machine, on every voter.",
+		Buckets: buckets(0.0000002, 4, 11),
 	}, []string{"layer"}))
-	m := &Metrics{
-		decided:    s.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.", "code"),
-		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a Raft entry to its result, on the leader.", buckets(0.0005, 2, 14)),
-		Apply:      s.Histogram("fsm_apply_seconds", "One call of the state machine, on every voter: some Raft entries, decided and written.", buckets(0.0001, 2, 15)),
-		batch:      s.Histogram("raft_batch_proofs", "Proofs in one Raft entry.", buckets(1, 2, 10)),
-		RefusedRPC: s.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
-		overloaded: s.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
-		ClockOff:   s.Gauge("raft_clock_offset_seconds", "Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),
-		Leading:    s.Gauge("raft_leading", "1 while this node leads its region."),
-		snapshots:  s.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
-		persist:    s.Histogram("raft_snapshot_seconds", "Time to take a snapshot: to sync the state and truncate Raft's log.", buckets(0.001, 2, 15)),
-		seals:      s.Counter("fsm_seals_total", "Seals applied."),
-		scores:     newScores(s),
+	metrics := &Metrics{
+		decided: set.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.",
+			"code"),
+		commit: set.Histogram("raft_commit_seconds",
+			"Time from the proposal of a Raft entry to its result, on the leader.", buckets(0.0005, 2, 14)),
+		Apply: set.Histogram("fsm_apply_seconds",
+			"One call of the state machine, on every voter: some Raft entries, decided and written.",
+			buckets(0.0001, 2, 15)),
+		batch:      set.Histogram("raft_batch_proofs", "Proofs in one Raft entry.", buckets(1, 2, 10)),
+		RefusedRPC: set.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
+		overloaded: set.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
+		ClockOff: set.Gauge("raft_clock_offset_seconds",
+			"Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),
+		Leading:   set.Gauge("raft_leading", "1 while this node leads its region."),
+		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
+		persist: set.Histogram("raft_snapshot_seconds",
+			"Time to take a snapshot: to sync the state and truncate Raft's log.", buckets(0.001, 2, 15)),
+		seals:  set.Counter("fsm_seals_total", "Seals applied."),
+		scores: newScores(set),
 	}
 
 	for _, l := range fsm.Layers() {
-		m.layers = append(m.layers, layers.WithLabelValues(l.String()))
+		metrics.layers = append(metrics.layers, layers.WithLabelValues(l.String()))
 	}
 
 	for _, c := range pci.Codes() { // a series that starts with its first event hides this event from rate()
-		m.decided.WithLabelValues(c.String())
+		metrics.decided.WithLabelValues(c.String())
 	}
 
-	m.snapshots.WithLabelValues(snapshotFailed)
-	return m
+	metrics.snapshots.WithLabelValues(snapshotFailed)
+	return metrics
 }
 
 // ntuTimer measures NTU observations when it is read.
@@ -98,53 +106,62 @@ func (t ntuTimer) measure() {
 func (rp *Reporter) RegisterGauges(
 	registry prometheus.Registerer, raftStatus func() region.ReplicaStatus, entries func() int64,
 ) {
-	s := instrument.New(registry, "bizra", nil)
-	instrument.Register(s, prometheus.Collector(newMarketMetrics(rp.State)))
-	instrument.Register(s, prometheus.Collector(newTwinMetrics(rp)))
+	set := instrument.New(registry, "bizra", nil)
+	instrument.Register(set, prometheus.Collector(newMarketMetrics(rp.State)))
+	instrument.Register(set, prometheus.Collector(newTwinMetrics(rp)))
 	gauge := func(name, help string, f func(region.ReplicaStatus) float64) {
-		s.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
+		set.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
-	gauge("raft_term", "Raft term.", func(s region.ReplicaStatus) float64 { return float64(s.Term) })
-	gauge("raft_commit_index", "Raft commit index.", func(s region.ReplicaStatus) float64 {
-		return float64(s.CommitIndex)
+	gauge("raft_term", "Raft term.", func(st region.ReplicaStatus) float64 { return float64(st.Term) })
+	gauge("raft_commit_index", "Raft commit index.", func(st region.ReplicaStatus) float64 {
+		return float64(st.CommitIndex)
 	})
-	gauge("raft_applied_index", "Raft index applied by the state machine.", func(s region.ReplicaStatus) float64 {
-		return float64(s.AppliedIndex)
+	gauge("raft_applied_index", "Raft index applied by the state machine.", func(st region.ReplicaStatus) float64 {
+		return float64(st.AppliedIndex)
 	})
-	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.", func(s region.ReplicaStatus) float64 {
-		if s.LastContact.IsZero() {
-			return 0
-		}
-		return time.Since(s.LastContact).Seconds()
-	})
+	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.",
+		func(st region.ReplicaStatus) float64 {
+			if st.LastContact.IsZero() {
+				return 0
+			}
+			return time.Since(st.LastContact).Seconds()
+		})
 
-	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool {
+	set.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool {
 		return raftStatus().DiskLow
 	})
-	s.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
-	s.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
+	set.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
+	set.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
 		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
-			return measure(rp.breakerCounts, func(c wire.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
+			return measure(rp.breakerCounts, func(c wire.BreakerCounts) int64 {
+				return int64([]int{c.Throttled, c.Muted, c.Probation}[i])
+			})()
 		})
-	s.GaugeFunc("fsm_record_gaps", "Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
+	set.GaugeFunc("fsm_record_gaps",
+		"Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
-	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 {
+	set.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 {
 		return float64(rp.inForce().Version)
 	})
-	s.GaugeFunc("federation_regions_pending", "Regions that get no votes until this region has taken over the locks on them, on the leader.",
+	set.GaugeFunc("federation_regions_pending",
+		"Regions that get no votes until this region has taken over the locks on them, on the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(wire.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
-	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v wire.StateVersionStatus) int64 {
+	set.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v wire.StateVersionStatus) int64 {
 		return v.InForce
 	}))
-	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v wire.StateVersionStatus) int64 {
-		return v.Known
-	}))
-	s.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
+	set.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.",
+		version(func(v wire.StateVersionStatus) int64 {
+			return v.Known
+		}))
+	set.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
 		version(func(v wire.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
-	s.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
-	s.Flag("node_reload_failed", "1 if the node could not apply its configuration at the last SIGHUP.", rp.ReloadFailed.Load)
-	s.GaugeFuncs("node_expiry_timestamp_seconds", "When the node's certificate for HTTPS or its invitation expires, in seconds since 1970; 0 if it has none.", "what",
+	set.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
+	set.Flag("node_reload_failed", "1 if the node could not apply its configuration at the last SIGHUP.",
+		rp.ReloadFailed.Load)
+	set.GaugeFuncs("node_expiry_timestamp_seconds",
+		"When the node's certificate for HTTPS or its invitation expires, in seconds since 1970; 0 if it has none.",
+		"what",
 		expiring(), func(i int) float64 {
 			if at, ok := rp.expiry(expiring()[i]); ok {
 				return float64(at.Unix())
@@ -152,14 +169,15 @@ func (rp *Reporter) RegisterGauges(
 			return 0
 		})
 
-	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
+	set.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
 	})
 	free := func() (region.Space, error) { return region.FreeSpace(rp.Home.Dir) }
-	s.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
-		measure(free, func(s region.Space) int64 { return s.Bytes }))
-	s.GaugeFunc("disk_free_files", "Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
-		measure(free, func(s region.Space) uint64 { return s.Files }))
+	set.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
+		measure(free, func(space region.Space) int64 { return space.Bytes }))
+	set.GaugeFunc("disk_free_files",
+		"Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
+		measure(free, func(space region.Space) uint64 { return space.Files }))
 }
 
 // measure returns the function of a gauge that shows a number from the result of read, or -1 if read fails.

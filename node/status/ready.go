@@ -32,10 +32,14 @@ func (rp *Reporter) NotReady() string {
 	case !open || !s.Following:
 		if err := rp.checkInvitation(); err != nil {
 			return "the region refuses this member: " + err.Error() +
-				". Ask an operator to run `bizra federation invite`, and start the node again with the options that it prints, and --home " + rp.Home.Dir
+				". Ask an operator to run `bizra federation invite`, and start the node again with the options that " +
+				"it prints, and --home " + rp.Home.Dir
 		}
-		if strings.Contains(s.LastError, p2p.ErrCallRefused.Error()) { // it cannot learn of the document that has ended its membership
-			return "the region refuses this member. If that lasts, its key is retired or the operator who invited it was removed: ask an operator"
+
+		// A member cannot learn of the document that has ended its membership.
+		if strings.Contains(s.LastError, p2p.ErrCallRefused.Error()) {
+			return "the region refuses this member. If that lasts, its key is retired or the operator who invited it " +
+				"was removed: ask an operator"
 		}
 		return "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
@@ -145,7 +149,8 @@ func (rp *Reporter) replacedHint() string {
 	if len(rp.Roster.OtherVoters()) == 0 {
 		return ""
 	}
-	return ". If this lasts, this voter may have been replaced while it was down: `bizra status` on another voter lists the current voters"
+	return ". If this lasts, this voter may have been replaced while it was down: " +
+		"`bizra status` on another voter lists the current voters"
 }
 
 // PeerText returns the name of a voter, and its address or why it cannot be reached.

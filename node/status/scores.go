@@ -21,16 +21,21 @@ func newScores(s *instrument.Set) scores {
 	// the usual limits.
 	buckets := []float64{0, .25, .5, .7, .8, .8499, .9, .9499, .96, .97, .98, .99, 1}
 	fate := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "bizra_fate_score", Buckets: buckets,
-		Help: "FATE's four scores of each step that it judged, on the leader. Ethics comes from the agent's claims.",
+		Name:    "bizra_fate_score",
+		Buckets: buckets,
+		Help:    "FATE's four scores of each step that it judged, on the leader. Ethics comes from the agent's claims.",
 	}, []string{"dimension"}))
 	m := scores{
-		composite: s.Histogram("fate_composite", "FATE's composite score of each step that it judged, on the leader.", buckets),
-		belief: s.Histogram("ntu_belief", "Belief of the session's NTU after each accepted step, on the leader. It is no rate of success.",
+		composite: s.Histogram("fate_composite", "FATE's composite score of each step that it judged, on the leader.",
+			buckets),
+		belief: s.Histogram("ntu_belief",
+			"Belief of the session's NTU after each accepted step, on the leader. It is no rate of success.",
 			[]float64{.1, .2, .3, .4, .5, .6, .7, .8, .9, 1}),
-		claimed:  s.Histogram("snr_claimed", "The snr_score that the agent claimed in each ledger entry, on the leader.", buckets),
-		measured: s.Histogram("snr_measured", "The agent's SNR as the region measured it, after each of its ledger entries, on the leader.", buckets),
-		trades:   s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
+		claimed: s.Histogram("snr_claimed",
+			"The snr_score that the agent claimed in each ledger entry, on the leader.", buckets),
+		measured: s.Histogram("snr_measured",
+			"The agent's SNR as the region measured it, after each of its ledger entries, on the leader.", buckets),
+		trades: s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
 	}
 
 	for _, name := range []string{"fidelity", "accountability", "transparency", "ethics"} {

@@ -132,7 +132,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	doc := rp.inForce()
 	digest := doc.Digest()
 	key := federation.Key(rp.Home.NodeKey.Public())
-	s := &wire.Status{
+	status := &wire.Status{
 		Program:    rp.Program,
 		Federation: doc.Name,
 		Region:     rp.Home.Identity.Region,
@@ -153,19 +153,28 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		},
 	}
 
-	s.Ready, s.ReloadFailed, s.WordsOnly, s.Expiries = s.Reason == "", rp.ReloadFailed.Load(), rp.WordsOnly(), rp.expiries()
+	status.Ready = status.Reason == ""
+	status.ReloadFailed = rp.ReloadFailed.Load()
+	status.WordsOnly = rp.WordsOnly()
+	status.Expiries = rp.expiries()
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()
-		s.Role, s.Removed = wire.RoleVoter, rp.Roster.Removed(r)
+		status.Role = wire.RoleVoter
+		status.Removed = rp.Roster.Removed(r)
 		leader, _ := names.of(string(st.Leader))
-		s.Raft = wire.RaftStatus{
-			State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
-			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving,
+		status.Raft = wire.RaftStatus{
+			State:        strings.ToLower(st.Role),
+			Term:         st.Term,
+			Leader:       leader,
+			LastIndex:    st.LastIndex,
+			CommitIndex:  st.CommitIndex,
+			AppliedIndex: st.AppliedIndex,
+			Receiving:    st.Receiving,
 		}
-		s.Voters = rp.voterStatus(names, st, s.Removed)
+		status.Voters = rp.voterStatus(names, st, status.Removed)
 		if st.Free != nil {
-			s.Disk = &wire.DiskStatus{
+			status.Disk = &wire.DiskStatus{
 				FreeBytes: st.Free.Bytes,
 				FreeFiles: st.Free.Files,
 				MinBytes:  st.DiskFreeMin,
@@ -173,18 +182,20 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 			}
 		}
 	} else {
-		s.Raft.State = "none"
+		status.Raft.State = "none"
 		for _, id := range rp.Roster.Listed() {
-			s.Voters = append(s.Voters, names.voter(id.String(), wire.RoleVoter))
+			status.Voters = append(status.Voters, names.voter(id.String(), wire.RoleVoter))
 		}
 	}
 
-	s.Regions, s.Twins, s.Unretired = rp.Regions(), rp.twins(), unretired(doc, s.Region, rp.Roster.Listed())
+	status.Regions = rp.Regions()
+	status.Twins = rp.twins()
+	status.Unretired = unretired(doc, status.Region, rp.Roster.Listed())
 	var err1, err2, err3 error
-	s.StateVersion, err1 = rp.Versions.Status()
-	s.Breakers, err2 = rp.breakerCounts()
-	s.Gaps, err3 = rp.recordGaps()
-	return s, errors.Join(err1, err2, err3, rp.ledgerStatus(&s.Ledger), rp.attestationStatus(s))
+	status.StateVersion, err1 = rp.Versions.Status()
+	status.Breakers, err2 = rp.breakerCounts()
+	status.Gaps, err3 = rp.recordGaps()
+	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
 }
 
 // unretired returns the names of a region's founding voters that neither vote nor are retired. voters is empty while
@@ -253,7 +264,9 @@ func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
 		if err != nil || all.Total == 0 {
 			return err
 		}
-		l.Size, l.Root, l.LogTime = all.Total, hex.EncodeToString(all.Root[:]), outcome.Time(v.LogTimeMillis())
+		l.Size = all.Total
+		l.Root = hex.EncodeToString(all.Root[:])
+		l.LogTime = outcome.Time(v.LogTimeMillis())
 		return nil
 	})
 }
@@ -347,7 +360,8 @@ type vital struct {
 // AddVitals adds the status of the other voters to this voter's status.
 func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 	for _, is := range rp.askVitals(ctx) {
-		if i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
+		i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() })
+		if i >= 0 {
 			v := &s.Voters[i]
 			v.Silent = is.NodeStatus == nil
 			if !v.Silent {

@@ -35,7 +35,8 @@ type twinMetrics struct {
 func newTwinMetrics(rp *Reporter) twinMetrics {
 	return twinMetrics{
 		rp,
-		prometheus.NewDesc("bizra_node_twin", "1 for each node or region that this node has seen running twice in the last ten minutes.",
+		prometheus.NewDesc("bizra_node_twin",
+			"1 for each node or region that this node has seen running twice in the last ten minutes.",
 			[]string{"kind", "name", "first", "second"}, nil),
 	}
 }
@@ -45,10 +46,12 @@ func (m twinMetrics) Describe(ch chan<- *prometheus.Desc) { ch <- m.desc }
 func (m twinMetrics) Collect(ch chan<- prometheus.Metric) {
 	twins := m.rp.twins()
 	if len(twins) == 0 { // so that the metric can be found before it is needed
-		ch <- prometheus.MustNewConstMetric(m.desc, prometheus.GaugeValue, 0, "none", "none", "none", "none") // Prometheus drops empty labels
+		// Prometheus drops empty labels.
+		ch <- prometheus.MustNewConstMetric(m.desc, prometheus.GaugeValue, 0, "none", "none", "none", "none")
 	}
 	for _, s := range twins {
-		if metric, err := prometheus.NewConstMetric(m.desc, prometheus.GaugeValue, 1, s.Kind, s.Name, s.First, s.Second); err == nil {
+		metric, err := prometheus.NewConstMetric(m.desc, prometheus.GaugeValue, 1, s.Kind, s.Name, s.First, s.Second)
+		if err == nil {
 			ch <- metric
 		}
 	}

@@ -24,42 +24,45 @@ import (
 const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
 CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
-CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, PRIMARY KEY (slot, gate)) WITHOUT ROWID; -- proofs of five minutes
-CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, active INTEGER NOT NULL, denied INTEGER NOT NULL);
+-- proofs of five minutes
+CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, PRIMARY KEY (slot, gate)) WITHOUT ROWID;
+CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
+	active INTEGER NOT NULL, denied INTEGER NOT NULL);
 `
 
 // Keys returns an entry with only the members that the index needs.
-func Keys(e *fsm.Entry) wire.Entry {
-	k := wire.Entry{Index: e.Index, Time: outcome.Time(e.TimeMillis), Action: e.Kind}
-	if b := e.Outcome.Breaker; b != nil {
-		k.AgentID = b.AgentID
+func Keys(entry *fsm.Entry) wire.Entry {
+	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}
+	if b := entry.Outcome.Breaker; b != nil {
+		keys.AgentID = b.AgentID
 	}
-	if e.Envelope == nil {
-		return k
+	if entry.Envelope == nil {
+		return keys
 	}
 
-	k.Action = e.Envelope.Payload.Action
-	k.AgentID = e.Envelope.Sender.AgentID
-	k.Gate = wire.GateOf(&wire.Receipt{
-		Code:    e.Outcome.Code,
-		Index:   &e.Index,
-		Action:  k.Action,
-		Details: e.Outcome.Details,
+	keys.Action = entry.Envelope.Payload.Action
+	keys.AgentID = entry.Envelope.Sender.AgentID
+	keys.Gate = wire.GateOf(&wire.Receipt{
+		Code:    entry.Outcome.Code,
+		Index:   &entry.Index,
+		Action:  keys.Action,
+		Details: entry.Outcome.Details,
 	})
-	if action.SessionFamily.Has(k.Action) {
-		k.Session = text(e.Envelope.Payload.Data, "session")
+	if action.SessionFamily.Has(keys.Action) {
+		keys.Session = text(entry.Envelope.Payload.Data, "session")
 	}
-	if data := e.Envelope.Payload.Data; k.Session != "" && k.Action != action.SessionOpen {
-		k.To, k.Ancestor = text(data, "to"), text(data, "ancestor")
+	if data := entry.Envelope.Payload.Data; keys.Session != "" && keys.Action != action.SessionOpen {
+		keys.To = text(data, "to")
+		keys.Ancestor = text(data, "ancestor")
 		for _, head := range data.At("heads").Elems() {
-			k.Parents = append(k.Parents, head.String())
+			keys.Parents = append(keys.Parents, head.String())
 		}
-		if k.Parents == nil {
-			k.Parents = []string{e.Envelope.Payload.StateHash}
+		if keys.Parents == nil {
+			keys.Parents = []string{entry.Envelope.Payload.StateHash}
 		}
 	}
 
-	return k
+	return keys
 }
 
 // scopeOf returns the number of a scope. The hash is cryptographic, so that no agent can choose a name in the scope of
@@ -84,42 +87,43 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	counts := map[slot]int64{}
 	sessions := map[string]wire.ActiveSession{}
 	for i := range list {
-		e := &list[i]
-		gate := string(e.Gate)
-		if groups[group{"", "", e.Action, gate}] == nil {
-			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, e.Action, gate)
+		entry := &list[i]
+		gate := string(entry.Gate)
+		if groups[group{"", "", entry.Action, gate}] == nil {
+			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, entry.Action, gate)
 		}
 
-		scopes := [][2]string{{}, {e.AgentID, ""}, {"", e.Session}, {e.AgentID, e.Session}}
+		scopes := [][2]string{{}, {entry.AgentID, ""}, {"", entry.Session}, {entry.AgentID, entry.Session}}
 		for n, scope := range scopes {
 			if slices.Contains(scopes[:n], scope) { // the entry has no agent or no session
 				continue
 			}
-			g := group{scope[0], scope[1], e.Action, gate}
-			groups[g] = append(groups[g], e.Index)
+			g := group{scope[0], scope[1], entry.Action, gate}
+			groups[g] = append(groups[g], entry.Index)
 		}
 
-		if strings.Contains(e.Action, ".") { // a proof
-			counts[slot{slotOf(e.Time.Time()), gate}]++
+		if strings.Contains(entry.Action, ".") { // a proof
+			counts[slot{slotOf(entry.Time.Time()), gate}]++
 		}
-		if e.Action == action.SessionOpen && gate == "" { // refusals before that are not steps of this session
-			w.exec(`INSERT OR REPLACE INTO sessions VALUES (?, ?, ?, 0)`, e.Index, e.Session, int64(e.Time))
-			delete(sessions, e.Session)
-		} else if e.Session != "" {
-			s := sessions[e.Session]
-			s.Newest = e.Index
-			s.Active = e.Time
+		if entry.Action == action.SessionOpen && gate == "" { // refusals before that are not steps of this session
+			w.exec(`INSERT OR REPLACE INTO sessions VALUES (?, ?, ?, 0)`, entry.Index, entry.Session, int64(entry.Time))
+			delete(sessions, entry.Session)
+		} else if entry.Session != "" {
+			s := sessions[entry.Session]
+			s.Newest = entry.Index
+			s.Active = entry.Time
 			if gate != "" {
 				s.Denied++
 			}
-			sessions[e.Session] = s
+			sessions[entry.Session] = s
 		}
 	}
 
 	for g, indexes := range groups {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
 		// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
-		w.exec(`INSERT OR FAIL INTO entries SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
+		w.exec(`INSERT OR FAIL INTO entries
+			SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
 			scopeOf(g.agent, g.session), string(array), g.actionName, g.gate)
 	}
 
@@ -128,14 +132,17 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	}
 
 	for id, s := range sessions {
-		w.exec(`UPDATE sessions SET newest = ?, active = ?, denied = denied + ? WHERE id = ?`, s.Newest, int64(s.Active), s.Denied, id)
+		w.exec(`UPDATE sessions SET newest = ?, active = ?, denied = denied + ? WHERE id = ?`, s.Newest,
+			int64(s.Active), s.Denied, id)
 	}
 }
 
 // newestEntries merges one page of each class.
 const newestEntries = `SELECT value FROM classes c CROSS JOIN json_each((SELECT json_group_array(entry) FROM (
-		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class AND entry >= ?2 AND entry < ?3 ORDER BY entry DESC LIMIT ?4)))
-	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied')) ORDER BY value DESC LIMIT ?4`
+		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class AND entry >= ?2 AND entry < ?3
+			ORDER BY entry DESC LIMIT ?4)))
+	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied'))
+		ORDER BY value DESC LIMIT ?4`
 
 // Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The
 // caller must translate Since, Until and Search into the other fields.
@@ -144,9 +151,9 @@ func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error)
 	if q.OldestFirst {
 		query = strings.ReplaceAll(query, " DESC", "")
 	}
-	return search(ctx, x, query, []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}, func(i *int64) []any {
-		return []any{i}
-	})
+
+	args := []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}
+	return search(ctx, x, query, args, func(i *int64) []any { return []any{i} })
 }
 
 // GateCounts counts the proofs between two log times by the gate that refused them, with the same steps as
@@ -163,10 +170,13 @@ func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step tim
 func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int) ([]wire.ActiveSession, error) {
 	only := "?1 = ''"
 	if strings.HasSuffix(id, "*") { // no id has this character, and all of theirs are below '~'
-		only = "newest IN (SELECT newest FROM sessions WHERE id >= rtrim(?1, '*') AND id < rtrim(?1, '*') || '~' ORDER BY id LIMIT 1000)"
+		only = "newest IN (SELECT newest FROM sessions WHERE id >= rtrim(?1, '*') " +
+			"AND id < rtrim(?1, '*') || '~' ORDER BY id LIMIT 1000)"
 	} else if id != "" {
 		only = "id = ?1"
 	}
-	return search(ctx, x, `SELECT id, newest, active, denied FROM sessions WHERE `+only+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`, []any{id, before, limit},
+	return search(ctx, x,
+		`SELECT id, newest, active, denied FROM sessions WHERE `+only+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
+		[]any{id, before, limit},
 		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Denied} })
 }

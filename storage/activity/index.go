@@ -45,7 +45,8 @@ const schema = `
 CREATE TABLE calls (
 	ran      INTEGER PRIMARY KEY, -- when it ran: time in milliseconds * 2048 + a counter
 	number   INTEGER NOT NULL UNIQUE, -- the same for when it arrived, but greater than all earlier numbers
-	agent    TEXT NOT NULL,       -- agent_id and decision are in call too; from there, counting would take ten times as long
+	-- agent_id and decision are in call too; from there, counting would take ten times as long
+	agent    TEXT NOT NULL,
 	decision TEXT NOT NULL,
 	call     TEXT NOT NULL,       -- JSON of wire.Call
 	entry    INTEGER,             -- index in the ledger
@@ -66,7 +67,8 @@ CREATE TABLE counts ( -- calls of five minutes
 	PRIMARY KEY (slot, agent, decision, rule, labels)
 ) WITHOUT ROWID;
 CREATE TABLE scores ( -- sums over the steps of five minutes that the region accepted
-	slot INTEGER PRIMARY KEY, steps INTEGER NOT NULL, composite REAL, fidelity REAL, accountability REAL, transparency REAL, ethics REAL, belief REAL, snr REAL
+	slot INTEGER PRIMARY KEY, steps INTEGER NOT NULL,
+		composite REAL, fidelity REAL, accountability REAL, transparency REAL, ethics REAL, belief REAL, snr REAL
 );
 CREATE TABLE places (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID; -- how far each source was read
 PRAGMA user_version = %d;`
@@ -167,7 +169,8 @@ var errOtherForm = errors.New("it has another version")
 // unusable reports whether an index must be rebuilt.
 func unusable(err error) bool {
 	e, ok := errors.AsType[*sqlite.Error](err)
-	return errors.Is(err, errOtherForm) || ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
+	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
+	return errors.Is(err, errOtherForm) || corrupt
 }
 
 // remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
@@ -216,11 +219,13 @@ func (x *Index) connect(ctx context.Context) error {
 
 	return x.transact(ctx, func() error {
 		var version, tables int
-		if err := x.write.QueryRowContext(ctx, `SELECT (SELECT * FROM pragma_user_version), (SELECT count(*) FROM sqlite_schema)`).Scan(&version, &tables); err != nil {
+		const query = `SELECT (SELECT * FROM pragma_user_version), (SELECT count(*) FROM sqlite_schema)`
+		if err := x.write.QueryRowContext(ctx, query).Scan(&version, &tables); err != nil {
 			return err
 		}
 		if tables == 0 {
-			if _, err := x.write.ExecContext(ctx, entrySchema+traceSchema+modelSchema+fmt.Sprintf(schema, formVersion)); err != nil {
+			statements := entrySchema + traceSchema + modelSchema + fmt.Sprintf(schema, formVersion)
+			if _, err := x.write.ExecContext(ctx, statements); err != nil {
 				return err
 			}
 		} else if version != formVersion {

@@ -23,10 +23,11 @@ import (
 
 const (
 	cursorLedger   = "ledger"
-	entriesAtATime = 4000                   // in one transaction
-	bytesAtATime   = 8 << 20                // of those entries
-	followPause    = 500 * time.Millisecond // between transactions, so that each has many entries when the ledger is busy
-	retryAfter     = time.Second
+	entriesAtATime = 4000    // in one transaction
+	bytesAtATime   = 8 << 20 // of those entries
+	// followPause lies between transactions, so that each has many entries when the ledger is busy.
+	followPause = 500 * time.Millisecond
+	retryAfter  = time.Second
 )
 
 // Ledger is the source of [Index.Follow].
@@ -150,39 +151,44 @@ func (w *Writer) generationOf(e *fsm.Entry) string {
 // readOn adds the next entries. It returns the number of entries in the index, and whether there are more.
 // last is the result of the previous call; if the ledger has not grown since, readOn does nothing.
 func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, more bool, err error) {
-	v, err := l.View()
+	view, err := l.View()
 	if err != nil {
 		return last, false, fmt.Errorf("read the ledger: %w", err)
 	}
-	defer func() { err = errors.Join(err, v.Close()) }()
-	size, err := v.Ledger().Size()
+	defer func() { err = errors.Join(err, view.Close()) }()
+	size, err := view.Ledger().Size()
 	if err != nil || size == 0 {
 		return last, false, err
 	}
-	generations, err := v.Generations()
-	if err != nil || size == last && last == x.entries.Load() && generations.ID() == x.Generation() {
+	generations, err := view.Generations()
+	if err != nil {
 		return last, false, err
+	}
+
+	upToDate := size == last && last == x.entries.Load() && generations.ID() == x.Generation()
+	if upToDate {
+		return last, false, nil
 	}
 	err = x.Write(ctx, func(w *Writer) (err error) {
 		w.generations = generations
-		if next, err = w.next(v, size); err != nil {
+		if next, err = w.next(view, size); err != nil {
 			return err
 		}
 		if next == size {
 			return nil
 		}
 
-		batch, err := x.readBatch(v, next, size)
+		batch, err := x.readBatch(view, next, size)
 		if err != nil {
 			return err
 		}
-		if err := w.entries(v, batch); err != nil {
+		if err := w.entries(view, batch); err != nil {
 			return err
 		}
 
 		next += int64(len(batch))
 		more = next < size
-		sum, err := sumOf(v, next-1)
+		sum, err := sumOf(view, next-1)
 		if err != nil {
 			return err
 		}
@@ -308,31 +314,33 @@ func onlyEnvelopeRefused(e *fsm.Entry) bool {
 	return e.Outcome.Code == pci.RejectPolicyMismatch || (isStandIn && e.Outcome.Ruling == nil)
 }
 
-func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
-	if s := e.Outcome.Step; s != nil && s.Step == fsm.StepAdopt {
-		return w.newRules(e, "the regions", s.Version)
+func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
+	if s := entry.Outcome.Step; s != nil && s.Step == fsm.StepAdopt {
+		return w.newRules(entry, "the regions", s.Version)
 	}
-	if e.Envelope == nil {
+	if entry.Envelope == nil {
 		return nil
 	}
 
-	data := e.Envelope.Payload.Data
+	data := entry.Envelope.Payload.Data
 	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
 	_, judged := data.Get("effects")
-	switch actionName := e.Envelope.Payload.Action; {
-	case onlyEnvelopeRefused(e):
+	switch actionName := entry.Envelope.Payload.Action; {
+	case onlyEnvelopeRefused(entry):
 	case actionName == action.SessionTransition && (to == session.Computing || judged):
-		return w.call(v, e, to)
-	case e.Outcome.Code != pci.Success:
-	case isResult(e):
-		return w.result(e)
+		return w.call(view, entry, to)
+	case entry.Outcome.Code != pci.Success:
+	case isResult(entry):
+		return w.result(entry)
 	case actionName == action.FederationAdopt:
-		return w.newRules(e, e.Envelope.Sender.AgentID, number(data, "version"))
+		return w.newRules(entry, entry.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRecover:
-		return w.regionCall(e, e.Envelope.Sender.AgentID, fmt.Sprintf("restored the region; earlier entries from %d on may be lost", cmp.Or(number(data, "kept"), e.Index)))
+		return w.regionCall(entry, entry.Envelope.Sender.AgentID,
+			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
+				cmp.Or(number(data, "kept"), entry.Index)))
 	case actionName == action.ApprovalEnd:
 		return w.Answer(text(data, "agent_id"), text(data, "call"), func(r *Row) {
-			if r.Entry != nil && *r.Entry < e.Index { // the log of this machine may have a later attempt already
+			if r.Entry != nil && *r.Entry < entry.Index { // the log of this machine may have a later attempt already
 				r.Decision = wire.CallDenied
 				r.Approve = ""
 			}
@@ -340,8 +348,8 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	case actionName == action.ApprovalGrant:
 		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			r.Decision = wire.CallApproved
-			r.Approver = e.Envelope.Sender.AgentID
-			r.ApprovedBy = cmp.Or(w.ownerOf(v, r.Approver), r.ApprovedBy)
+			r.Approver = entry.Envelope.Sender.AgentID
+			r.ApprovedBy = cmp.Or(w.ownerOf(view, r.Approver), r.ApprovedBy)
 		})
 	}
 
@@ -357,8 +365,12 @@ func (w *Writer) newRules(e *fsm.Entry, by string, version int64) error {
 // regionCall adds an entry that concerns the whole region.
 func (w *Writer) regionCall(e *fsm.Entry, by, command string) error {
 	r := &Row{Call: wire.Call{
-		Entry: &e.Index, AgentID: by, Tool: "federation", Decision: wire.CallAllowed,
-		Command: command, Generation: w.generationOf(e),
+		Entry:      &e.Index,
+		AgentID:    by,
+		Tool:       "federation",
+		Decision:   wire.CallAllowed,
+		Command:    command,
+		Generation: w.generationOf(e),
 	}}
 	if e.Envelope != nil {
 		digest := e.Envelope.Digest()
@@ -410,14 +422,15 @@ func (w *Writer) ownerOf(v *fsm.View, agentID string) string {
 func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 
 // call adds the transition with which an agent made a call.
-func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
-	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
+func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error {
+	data := entry.Envelope.Payload.Data
+	receipt := view.ReceiptOf(entry)
 	meta := wire.ReadCallMeta(data)
-	digest := e.Envelope.Digest()
-	r := &Row{Call: wire.Call{
-		Entry:    &e.Index,
+	digest := entry.Envelope.Digest()
+	row := &Row{Call: wire.Call{
+		Entry:    &entry.Index,
 		Digest:   hex.EncodeToString(digest[:]),
-		AgentID:  e.Envelope.Sender.AgentID,
+		AgentID:  entry.Envelope.Sender.AgentID,
 		Agent:    meta.CLI,
 		Subagent: meta.SubagentType,
 		Person:   meta.Person,
@@ -428,41 +441,42 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 		Effects:  effect.ReadList(pci.ReadObject(data)),
 		Result:   meta.Result,
 	}}
-	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
-	r.Person = cmp.Or(w.ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
-	r.TookMillis = meta.TookMillis
-	r.Line = LineKey(meta.At, meta.Log.ID)
-	r.decide(&receipt, data, to)
-	r.addInference(e)
-	r.Command = cmp.Or(r.Command, describe.ModelCommand(&r.Call))
-	r.ApprovedBy = w.ownerOf(v, r.Approver)
-	r.Generation = w.generationOf(e)
-	at := r.setTimes(e, meta.At)
+	row.Tool = cmp.Or(row.Tool, text(data, "operation"))
+	row.Session = cmp.Or(row.Session, text(data, "session"))
+	row.Person = cmp.Or(w.ownerOf(view, row.AgentID), row.Person) // the name in the proof is only the agent's claim
+	row.TookMillis = meta.TookMillis
+	row.Line = LineKey(meta.At, meta.Log.ID)
+	row.decide(&receipt, data, to)
+	row.addInference(entry)
+	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	row.ApprovedBy = w.ownerOf(view, row.Approver)
+	row.Generation = w.generationOf(entry)
+	at := row.setTimes(entry, meta.At)
 	w.score(&receipt, at)
-	if r.Decision == wire.CallWaiting {
-		r.Awaits = meta.Awaits
+	if row.Decision == wire.CallWaiting {
+		row.Awaits = meta.Awaits
 	}
-	if to == session.Computing && receipt.Code == pci.Success && r.Decision != wire.CallDenied {
-		r.Head = receipt.Head
+	if to == session.Computing && receipt.Code == pci.Success && row.Decision != wire.CallDenied {
+		row.Head = receipt.Head
 		if receipt.Ruling != nil && receipt.Ruling.Approval == outcome.ApprovalSigned {
-			r.Used = text(data, "approval")
+			row.Used = text(data, "approval")
 		}
 	}
 
 	if w.hasLog {
-		logged := cmp.Or(w.FindProof(e.Index, r.Digest), w.otherHalf(r))
+		logged := cmp.Or(w.FindProof(entry.Index, row.Digest), w.otherHalf(row))
 		if logged != nil { // the log of this machine was read first
-			return w.Change(logged, func(m *Row) { m.addProof(r) })
+			return w.Change(logged, func(m *Row) { m.addProof(row) })
 		}
 	}
 
 	// Under load, most results are in the same batch as their calls. The row is then written only once.
-	result := w.results[r.Head]
+	result := w.results[row.Head]
 	if result != nil {
-		delete(w.results, r.Head)
-		r.addResult(result)
+		delete(w.results, row.Head)
+		row.addResult(result)
 	}
-	return w.Add(at, r)
+	return w.Add(at, row)
 }
 
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
@@ -486,18 +500,10 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision = wire.CallObserved
 		r.Rule = cmp.Or(r.Rule, receipt.Reason)
 	case receipt.Code != pci.Success:
-		r.Decision, r.Message = wire.CallDenied, receipt.Message()
-		if ruling != nil && ruling.Verdict == effect.Ask {
-			r.Decision = wire.CallWaiting
-			if meta.Repeats != "" { // the first attempt waits
-				r.Decision = wire.CallAsked
-			}
-		}
-		if ruling == nil {
-			r.Rule, r.Gate = receipt.Reason, wire.GateOf(receipt.Public(0))
-		}
+		r.setDenied(receipt, meta.Repeats != "")
 	case verdict == wire.VerdictDenied:
-		r.Decision, r.Rule = wire.CallDenied, meta.Rule
+		r.Decision = wire.CallDenied
+		r.Rule = meta.Rule
 	case ruling != nil && ruling.Approval != "":
 		r.Decision = wire.CallApproved
 		r.Approver = ruling.Approver
@@ -506,15 +512,36 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 			r.Approver = outcome.ApprovalClick
 		}
 	case to == session.Suspended && verdict == wire.VerdictWithheld:
-		r.Decision, r.Message = wire.CallDenied, meta.Fault
+		r.Decision = wire.CallDenied
+		r.Message = meta.Fault
 	case to == session.Suspended && verdict == "" && (r.Result == "refused" || r.Result == "blocked"):
 		r.Decision = wire.CallDenied
 	case to == session.Suspended && verdict != "":
-		r.Decision, r.Rule = wire.CallObserved, meta.Rule
+		r.Decision = wire.CallObserved
+		r.Rule = meta.Rule
 	case to != session.Computing && len(r.Effects) > 0: // accepted, but the rules were not applied
 		r.Decision = wire.CallUnjudged
 	default:
 		r.Decision = wire.CallAllowed
+	}
+}
+
+// setDenied sets the decision of a call that the region did not accept, and that did not run.
+func (r *Row) setDenied(receipt *fsm.Receipt, repeated bool) {
+	r.Decision = wire.CallDenied
+	r.Message = receipt.Message()
+
+	ruling := receipt.Ruling
+	if ruling != nil && ruling.Verdict == effect.Ask {
+		r.Decision = wire.CallWaiting
+		// Only the first attempt counts as waiting.
+		if repeated {
+			r.Decision = wire.CallAsked
+		}
+	}
+	if ruling == nil {
+		r.Rule = receipt.Reason
+		r.Gate = wire.GateOf(receipt.Public(0))
 	}
 }
 
@@ -570,17 +597,22 @@ func (r *Row) addProof(of *Row) {
 	r.Head = of.Head
 	r.Line = ""
 	r.Generation = of.Generation
-	r.Answered, r.AnswerDigest = cmp.Or(of.Answered, r.Answered), cmp.Or(of.AnswerDigest, r.AnswerDigest)
+	r.Answered = cmp.Or(of.Answered, r.Answered)
+	r.AnswerDigest = cmp.Or(of.AnswerDigest, r.AnswerDigest)
 	r.Recorded = cmp.Or(of.Recorded, r.Recorded)
-	r.AgentID, r.Session = cmp.Or(of.AgentID, r.AgentID), cmp.Or(of.Session, r.Session)
-	r.Result, r.Awaits = cmp.Or(of.Result, r.Result), cmp.Or(of.Awaits, r.Awaits)
+	r.AgentID = cmp.Or(of.AgentID, r.AgentID)
+	r.Session = cmp.Or(of.Session, r.Session)
+	r.Result = cmp.Or(of.Result, r.Result)
+	r.Awaits = cmp.Or(of.Awaits, r.Awaits)
 	if r.Approver == wire.ApprovalSigned || r.Approver == "" {
 		r.Approver = of.Approver
 	}
 
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
 	r.Standing = of.Standing
-	if of.Decision == wire.CallDenied && r.Decision == wire.CallAllowed { // the region refused the call for a reason that the hook did not know
+
+	// The region refused the call for a reason that the hook did not know.
+	if of.Decision == wire.CallDenied && r.Decision == wire.CallAllowed {
 		r.Decision = of.Decision
 		r.Rule = of.Rule
 		r.Gate = of.Gate

@@ -10,9 +10,11 @@ import (
 
 // The tables for the answers of models and for their audits. Each keeps only its newest rows.
 const modelSchema = `
-CREATE TABLE answers (n INTEGER PRIMARY KEY, entry INTEGER, tier TEXT, backend TEXT, model TEXT, weights TEXT, failed INTEGER, tokens INTEGER, cost INTEGER,
+CREATE TABLE answers (n INTEGER PRIMARY KEY, entry INTEGER, tier TEXT, backend TEXT, model TEXT, weights TEXT,
+	failed INTEGER, tokens INTEGER, cost INTEGER,
 	first_token INTEGER, took INTEGER); -- cost and the times may be null
-CREATE TABLE audits (n INTEGER PRIMARY KEY, entry INTEGER, time INTEGER, auditor TEXT, provider TEXT, model TEXT, verdict TEXT, difference REAL, threshold REAL);
+CREATE TABLE audits (n INTEGER PRIMARY KEY, entry INTEGER, time INTEGER, auditor TEXT, provider TEXT, model TEXT,
+	verdict TEXT, difference REAL, threshold REAL);
 `
 
 // Any agent can claim any answer. These limits keep the sums from overflowing, and the replies small.
@@ -24,15 +26,15 @@ const (
 )
 
 // addModel adds the answer or the audit in an entry, if it has one. k is the result of [Keys].
-func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
+func (w *Writer) addModel(entry *fsm.Entry, k *wire.Entry) {
 	if k.To == "" || k.Gate != "" {
 		return
 	}
 
-	meta := wire.ReadCallMeta(e.Envelope.Payload.Data)
+	meta := wire.ReadCallMeta(entry.Envelope.Payload.Data)
 	name := func(claimed string) string { return format.Clip(claimed, nameBytesMax) }
 	if audit := meta.Audit; audit != nil {
-		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, e.Index, e.TimeMillis, k.AgentID,
+		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, entry.Index, entry.TimeMillis, k.AgentID,
 			name(audit.Provider), name(audit.Model), name(audit.Verdict), audit.Difference, audit.Threshold)
 		w.exec(`DELETE FROM audits WHERE n <= last_insert_rowid() - ?`, auditsMax)
 	}
@@ -53,16 +55,21 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 	tokens := count(model.InputTokens) + count(model.CachedTokens) + count(model.OutputTokens)
 
 	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,
-		e.Index, name(model.Tier), name(model.Backend), name(model.Model), name(model.Weights),
+		entry.Index, name(model.Tier), name(model.Backend), name(model.Model), name(model.Weights),
 		failed, tokens, countOrNull(model.Cost), countOrNull(model.FirstTokenMillis), count(model.TookMillis))
 	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelAnswersMax)
 }
 
 // modelUses finds a percentile as the least time that at least this share of the answers with a time do not exceed.
-const modelUses = `SELECT tier, backend, model, weights, max(entry), count(*), sum(failed), count(*) - count(cost), sum(tokens), ifnull(sum(cost), 0),
-		min(first_token) FILTER (WHERE first_share >= 0.5), min(first_token) FILTER (WHERE first_share >= 0.95), min(took) FILTER (WHERE took_share >= 0.5)
-	FROM (SELECT *, cume_dist() OVER (PARTITION BY tier, backend, model, weights, first_token IS NULL ORDER BY first_token) AS first_share,
-		cume_dist() OVER (PARTITION BY tier, backend, model, weights, took IS NULL ORDER BY took) AS took_share FROM answers)
+const modelUses = `SELECT tier, backend, model, weights,
+	max(entry), count(*), sum(failed), count(*) - count(cost), sum(tokens), ifnull(sum(cost), 0),
+		min(first_token) FILTER (WHERE first_share >= 0.5),
+			min(first_token) FILTER (WHERE first_share >= 0.95),
+			min(took) FILTER (WHERE took_share >= 0.5)
+	FROM (SELECT *, cume_dist() OVER (PARTITION BY tier, backend, model, weights, first_token IS NULL
+		ORDER BY first_token) AS first_share,
+		cume_dist() OVER (PARTITION BY tier, backend, model, weights, took IS NULL ORDER BY took) AS took_share
+			FROM answers)
 	GROUP BY 1, 2, 3, 4 ORDER BY 6 DESC, 1, 2, 3, 4 LIMIT ?`
 
 // Models sums up the newest answers of models, and lists the newest audits.
@@ -78,8 +85,10 @@ func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 		return nil, err
 	}
 
-	audits, err := search(ctx, x, `SELECT entry, time, auditor, provider, model, verdict, difference, threshold FROM audits ORDER BY n DESC`, nil, func(a *wire.ModelAudit) []any {
-		return []any{&a.Entry, &a.Time, &a.Auditor, &a.Provider, &a.Model, &a.Verdict, &a.Difference, &a.Threshold}
-	})
+	audits, err := search(ctx, x,
+		`SELECT entry, time, auditor, provider, model, verdict, difference, threshold FROM audits ORDER BY n DESC`, nil,
+		func(a *wire.ModelAudit) []any {
+			return []any{&a.Entry, &a.Time, &a.Auditor, &a.Provider, &a.Model, &a.Verdict, &a.Difference, &a.Threshold}
+		})
 	return &wire.Models{Used: append([]wire.ModelUse{}, used...), Audits: append([]wire.ModelAudit{}, audits...)}, err
 }

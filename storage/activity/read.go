@@ -72,7 +72,8 @@ func effectWords(e effect.Effect) []string {
 }
 
 func textOf(c *wire.Call) string {
-	return strings.Join([]string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}, " ")
+	fields := []string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
+	return strings.Join(fields, " ")
 }
 
 // match returns the full-text query for the filters, or "" without filters.
@@ -99,7 +100,8 @@ func match(q *wire.ActivityQuery) string {
 		terms = append(terms, "facets : "+facet(facetEffect, strings.ToLower(word)))
 	}
 
-	for _, word := range strings.FieldsFunc(q.Text, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '*' }) {
+	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '*' }
+	for _, word := range strings.FieldsFunc(q.Text, isSeparator) {
 		name, beginning := strings.CutSuffix(word, "*")
 		name = strings.ReplaceAll(name, "*", "")
 		if name == "" {
@@ -116,40 +118,42 @@ func match(q *wire.ActivityQuery) string {
 }
 
 // selection returns the FROM and WHERE clauses of a query. The table of calls is named c.
-func selection(q *wire.ActivityQuery) (clause string, args []any) {
-	clause, ran := "FROM calls c WHERE true", "c.ran"
+func selection(query *wire.ActivityQuery) (clause string, args []any) {
+	clause = "FROM calls c WHERE true"
+	ran := "c.ran"
 	where := func(condition string, arg any) {
 		args = append(args, arg)
 		clause += " AND " + strings.ReplaceAll(condition, "?", "?"+strconv.Itoa(len(args)))
 	}
-	m := match(q)
+	m := match(query)
 	if m != "" {
 		clause = "FROM words CROSS JOIN calls c ON c.ran = words.rowid WHERE true"
 		ran = "words.rowid"
 		where("words MATCH ?", m)
 	}
 
-	if !q.Since.IsZero() {
-		where(ran+" >= ?", Number(q.Since))
+	if !query.Since.IsZero() {
+		where(ran+" >= ?", Number(query.Since))
 	}
-	if !q.Until.IsZero() {
-		where(ran+" < ?", Number(q.Until))
+	if !query.Until.IsZero() {
+		where(ran+" < ?", Number(query.Until))
 	}
-	if q.Before != 0 {
-		where(ran+" < coalesce((SELECT ran FROM calls WHERE number = ?), ?)", q.Before)
+	if query.Before != 0 {
+		where(ran+" < coalesce((SELECT ran FROM calls WHERE number = ?), ?)", query.Before)
 	}
 
-	after := q.After
-	if !q.RecordedSince.IsZero() {
-		after = max(after, Number(q.RecordedSince)-1)
+	after := query.After
+	if !query.RecordedSince.IsZero() {
+		after = max(after, Number(query.RecordedSince)-1)
 	}
 	if after != 0 {
 		where("c.number > ?", after)
 	}
 	if after != 0 && m != "" { // this selects nothing, but tells the full-text search where it can begin
-		where(ran+" >= min(? - "+lateBy+", coalesce((SELECT min(ran) FROM calls INDEXED BY calls_late WHERE "+isLate+" AND number > ?), ?))", after)
+		firstLate := "SELECT min(ran) FROM calls INDEXED BY calls_late WHERE " + isLate + " AND number > ?"
+		where(ran+" >= min(? - "+lateBy+", coalesce(("+firstLate+"), ?))", after)
 	}
-	if q.After != 0 {
+	if query.After != 0 {
 		return clause + " ORDER BY c.number", args
 	}
 	return clause + " ORDER BY " + ran + " DESC", args
@@ -191,7 +195,8 @@ func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 		arg = entry
 	}
 
-	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY ran DESC LIMIT 1", []any{arg}, callColumn)
+	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY ran DESC LIMIT 1", []any{arg},
+		callColumn)
 	if len(calls) == 0 {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", id, ErrNotFound))
 	}
@@ -205,7 +210,8 @@ const countedMax = 100_000 // calls, for a list of agents
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)
 	return search(ctx, x, `SELECT a.agent, n, denied, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
-			SELECT agent, count(*) AS n, sum(decision = 'denied') AS denied, sum(decision = 'waiting') AS waiting, max(ran) AS newest
+			SELECT agent, count(*) AS n, sum(decision = 'denied') AS denied, sum(decision = 'waiting') AS waiting,
+				max(ran) AS newest
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
 		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, &a.Person, &a.Last}
@@ -221,7 +227,8 @@ var ErrTooMany = errors.New("there are too many counts: choose a longer step or 
 // Counts counts the calls between two times for each time step, agent, decision, rule and set of labels. The step must
 // be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, sum(n) AS calls FROM counts
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, sum(n) AS calls
+		FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
 			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Calls}
@@ -239,7 +246,9 @@ func searchSteps[T any](
 	if step < StepMin || step%StepMin != 0 {
 		return nil, fmt.Errorf("count in steps of %v: it must be a multiple of %v", step, StepMin)
 	}
-	list, err := search(ctx, x, query, []any{slotOf(since), slotOf(until) + 1, int64(step / StepMin), CountsMax + 1}, columns)
+
+	args := []any{slotOf(since), slotOf(until) + 1, int64(step / StepMin), CountsMax + 1}
+	list, err := search(ctx, x, query, args, columns)
 	if len(list) > CountsMax {
 		return nil, ErrTooMany
 	}

@@ -35,16 +35,21 @@ func (w *Writer) score(r *fsm.Receipt, at time.Time) {
 
 func (w *Writer) flushScores() {
 	for slot, s := range w.scores {
-		w.exec(`INSERT INTO scores VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET steps = steps + excluded.steps, composite = composite + excluded.composite,
-			fidelity = fidelity + excluded.fidelity, accountability = accountability + excluded.accountability, transparency = transparency + excluded.transparency,
-			ethics = ethics + excluded.ethics, belief = belief + excluded.belief, snr = snr + excluded.snr`, slot, s.steps, s.sums[0], s.sums[1], s.sums[2], s.sums[3], s.sums[4], s.sums[5], s.sums[6])
+		w.exec(`INSERT INTO scores VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET
+			steps = steps + excluded.steps, composite = composite + excluded.composite,
+			fidelity = fidelity + excluded.fidelity, accountability = accountability + excluded.accountability,
+				transparency = transparency + excluded.transparency,
+			ethics = ethics + excluded.ethics, belief = belief + excluded.belief, snr = snr + excluded.snr`,
+			slot, s.steps, s.sums[0], s.sums[1], s.sums[2], s.sums[3], s.sums[4], s.sums[5], s.sums[6])
 	}
 }
 
 // Scores returns average scores between two times, with the same steps as [Index.Counts].
 func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, sum(steps), sum(composite) / sum(steps), sum(fidelity) / sum(steps),
-		sum(accountability) / sum(steps), sum(transparency) / sum(steps), sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps)
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, sum(steps),
+		sum(composite) / sum(steps), sum(fidelity) / sum(steps),
+		sum(accountability) / sum(steps), sum(transparency) / sum(steps),
+			sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps)
 		FROM scores WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3 ORDER BY 1 LIMIT ?4`,
 		func(s *wire.AverageScores) []any {
 			return []any{

@@ -13,12 +13,14 @@ import (
 // before it.
 const traceSchema = `
 CREATE TABLE progress (
-	scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER, entries INTEGER, calls INTEGER, noise INTEGER, rollbacks INTEGER, overspent INTEGER,
+	scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER,
+		entries INTEGER, calls INTEGER, noise INTEGER, rollbacks INTEGER, overspent INTEGER,
 	lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)
 ) WITHOUT ROWID;
 `
 
-const progressBefore = `SELECT time, entry, belief, tokens, entries, calls, noise, rollbacks, overspent, lowest, lowest_entry, lanes FROM progress
+const progressBefore = `SELECT time, entry, belief, tokens,
+	entries, calls, noise, rollbacks, overspent, lowest, lowest_entry, lanes FROM progress
 	WHERE scope = ? AND (time, entry) < (?, ?) ORDER BY time DESC, entry DESC LIMIT 1`
 
 func progressColumns(p *wire.Progress) []any {
@@ -30,60 +32,62 @@ func progressColumns(p *wire.Progress) []any {
 }
 
 // addProgress adds the row of an entry. k is the result of [Keys].
-func (w *Writer) addProgress(e *fsm.Entry, k wire.Entry) {
-	if k.Session == "" {
+func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
+	if keys.Session == "" {
 		return
 	}
 
-	scope := scopeOf("", k.Session)
-	p := w.progress[k.Session]
-	if p == nil {
-		p = new(wire.Progress)
-		w.row(progressColumns(p), progressBefore, scope, e.TimeMillis, e.Index)
-		w.progress[k.Session] = p
+	scope := scopeOf("", keys.Session)
+	progress := w.progress[keys.Session]
+	if progress == nil {
+		progress = new(wire.Progress)
+		w.row(progressColumns(progress), progressBefore, scope, entry.TimeMillis, entry.Index)
+		w.progress[keys.Session] = progress
 	}
 
-	k.Receipt = &wire.Receipt{Details: e.Outcome.Details}
-	p.Lanes.Add(&k)
-	p.Entries++
+	keys.Receipt = &wire.Receipt{Details: entry.Outcome.Details}
+	progress.Lanes.Add(&keys)
+	progress.Entries++
 
 	var meta wire.CallMeta
-	if k.To != "" {
-		meta = wire.ReadCallMeta(e.Envelope.Payload.Data)
+	if keys.To != "" {
+		meta = wire.ReadCallMeta(entry.Envelope.Payload.Data)
 	}
 	switch {
-	case k.Gate == wire.GateBudget:
-		p.Overspent++
-	case k.Gate != "":
+	case keys.Gate == wire.GateBudget:
+		progress.Overspent++
+	case keys.Gate != "":
 	case meta.Inference != nil && meta.Inference.Tier != "": // the session's SNR is about its tools
-	case k.To == "computing":
-		p.Calls++
-	case k.Ancestor != "":
-		p.Rollbacks++
-	case k.To == "failed", k.To == "validated" && meta.Noise != "":
-		p.Noise = min(p.Noise+1, p.Calls) // a session can also fail without a call
+	case keys.To == "computing":
+		progress.Calls++
+	case keys.Ancestor != "":
+		progress.Rollbacks++
+	case keys.To == "failed", keys.To == "validated" && meta.Noise != "":
+		progress.Noise = min(progress.Noise+1, progress.Calls) // a session can also fail without a call
 	}
 
-	if ntu := e.Outcome.NTU; ntu != nil && k.Gate == "" { // a transition
-		data := e.Envelope.Payload.Data
-		p.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
-		p.Belief = &ntu.Belief
-		if p.LowestIndex == 0 || ntu.Belief < p.Lowest {
-			p.Lowest = ntu.Belief
-			p.LowestIndex = e.Index
+	if ntu := entry.Outcome.NTU; ntu != nil && keys.Gate == "" { // a transition
+		data := entry.Envelope.Payload.Data
+		progress.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
+		progress.Belief = &ntu.Belief
+		if progress.LowestIndex == 0 || ntu.Belief < progress.Lowest {
+			progress.Lowest = ntu.Belief
+			progress.LowestIndex = entry.Index
 		}
 	}
 
-	lanes, _ := json.Marshal(p.Lanes) //nolint:errchkjson // strings
+	lanes, _ := json.Marshal(progress.Lanes) //nolint:errchkjson // strings
 	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
-		scope, e.TimeMillis, e.Index, p.Belief, p.Tokens, p.Entries, p.Calls, p.Noise, p.Rollbacks, p.Overspent, p.Lowest, p.LowestIndex, string(lanes))
+		scope, entry.TimeMillis, entry.Index, progress.Belief, progress.Tokens, progress.Entries, progress.Calls,
+		progress.Noise, progress.Rollbacks, progress.Overspent, progress.Lowest, progress.LowestIndex, string(lanes))
 }
 
 // samples looks up one row for each of 301 times, however many entries the session has.
 const samples = `WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 300),
 	first(at) AS MATERIALIZED (SELECT min(time) FROM progress WHERE scope = ?1)
 	SELECT DISTINCT time, entry, belief, tokens FROM n, first CROSS JOIN progress WHERE scope = ?1 AND (time, entry) =
-		(SELECT time, entry FROM progress WHERE scope = ?1 AND time <= at + (?2 - at) * i / 300 ORDER BY time DESC, entry DESC LIMIT 1) ORDER BY entry`
+		(SELECT time, entry FROM progress WHERE scope = ?1 AND time <= at + (?2 - at) * i / 300
+			ORDER BY time DESC, entry DESC LIMIT 1) ORDER BY entry`
 
 // Trace sums up a session: as a whole, and before an entry. The error matches [ErrNotFound] if the session has no
 // entries.

@@ -18,7 +18,9 @@ CREATE TABLE unsent (
 );
 INSERT INTO unsent SELECT number, 0, 0 FROM calls;
 CREATE TRIGGER calls_saved AFTER INSERT ON calls BEGIN
-	INSERT OR REPLACE INTO unsent VALUES (new.number, 1 + coalesce((SELECT changes FROM unsent WHERE number = new.number), 0), CAST(1000 * unixepoch('subsec') AS INTEGER));
+	INSERT OR REPLACE INTO unsent VALUES (new.number,
+		1 + coalesce((SELECT changes FROM unsent WHERE number = new.number), 0),
+		CAST(1000 * unixepoch('subsec') AS INTEGER));
 END;
 CREATE TRIGGER calls_removed AFTER DELETE ON calls BEGIN
 	DELETE FROM unsent WHERE number = old.number;
@@ -75,8 +77,14 @@ func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
 // ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration
 // quiet, because they may soon change again.
 func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
-	order := map[bool]string{false: "ASC", true: "DESC"}[newest]
-	return search(ctx, x, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
+	order := "ASC"
+	if newest {
+		order = "DESC"
+	}
+
+	return search(ctx, x,
+		`SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+
+			` LIMIT ?`,
 		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any {
 			return []any{&u.changes, fromJSON{&u.Call}}
 		})

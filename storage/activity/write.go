@@ -27,8 +27,10 @@ type Row struct {
 	Ran    int64  `json:"ran"`              // key of the row, in the order in which the calls ran
 	Record string `json:"record,omitempty"` // id in the machine's log
 	Line   string `json:"line,omitempty"`   // see [LineKey]; empty once the row has both the log's line and the proof
-	Head   string `json:"head,omitempty"`   // session head on which the call's result will build; empty after the result
-	Awaits string `json:"awaits,omitempty"` // call id that an approval would have; empty unless the call waits for one, or to be repeated
+	// Head is the session head on which the call's result will build; empty after the result.
+	Head string `json:"head,omitempty"`
+	// Awaits is the call id that an approval would have; empty unless the call waits for one, or to be repeated.
+	Awaits string `json:"awaits,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"-"`                 // call id of the signed approval that this attempt used
@@ -50,10 +52,12 @@ const lineKeyMax = 64 // bytes; the sender of a proof chooses both parts
 // After the first error, its methods find nothing, change nothing and return that error. Write then rolls the
 // transaction back.
 type Writer struct {
-	err     error
-	ctx     context.Context //nolint:containedctx // context of the transaction
-	index   *Index
-	words   map[int64]indexed // of calls that are new in this transaction; writing them one by one would be five times slower
+	err   error
+	ctx   context.Context //nolint:containedctx // context of the transaction
+	index *Index
+
+	// words has those of this transaction's new calls; writing them one by one would be five times slower.
+	words   map[int64]indexed
 	replace map[int64]indexed // changed words of older calls
 	counts  map[count]int64   // changes of the counts
 	scores  map[int64]scoreSums
@@ -116,7 +120,8 @@ func (w *Writer) flush() {
 		w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, ran, is.facets, is.text)
 	}
 	for c, n := range w.counts {
-		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.agent, c.decision, c.rule, c.labels, n)
+		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
+			c.agent, c.decision, c.rule, c.labels, n)
 	}
 	w.flushScores()
 }
@@ -164,8 +169,11 @@ func (w *Writer) SetCursor(source, value string) error {
 
 // Clear empties the index, so that all sources are read again.
 func (w *Writer) Clear() error {
-	_, err := w.index.write.ExecContext(w.ctx, `DELETE FROM calls; INSERT INTO words (words) VALUES ('delete-all'); DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
-		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions; DELETE FROM progress; DELETE FROM answers; DELETE FROM audits`)
+	_, err := w.index.write.ExecContext(w.ctx, `DELETE FROM calls;
+		INSERT INTO words (words) VALUES ('delete-all');
+		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
+		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
+			DELETE FROM progress; DELETE FROM answers; DELETE FROM audits`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
 }
@@ -316,7 +324,8 @@ func (w *Writer) save(r *Row) error {
 	w.err = cmp.Or(w.err, encoder.Encode(r))
 
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?)`,
-		r.Ran, r.Number, r.AgentID, r.Decision, text.String(), r.Entry, r.Record, r.Line, short(r.Head), short(r.Awaits))
+		r.Ran, r.Number, r.AgentID, r.Decision, text.String(), r.Entry, r.Record, r.Line, short(r.Head),
+		short(r.Awaits))
 	w.count(r, 1)
 	return w.err
 }

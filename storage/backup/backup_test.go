@@ -206,7 +206,7 @@ func TestBackup(t *testing.T) {
 
 	list, err := r.dir.Certificates(t.Context(), 0, 3)
 	if err != nil || len(list.Certificates) != 3 || list.Next == nil {
-		t.Fatalf("%+v, %v", list, err)
+		t.Fatalf("list certificates: got %+v, %v, want 3 and a next page", list, err)
 	}
 
 	list, err = r.dir.Certificates(t.Context(), *list.Next, 100)
@@ -450,7 +450,7 @@ func TestFullDisk(t *testing.T) {
 	}
 
 	if got := r.run(); got.Entries < 400 || r.audited() != got.Entries {
-		t.Errorf("%+v", got)
+		t.Errorf("back up with space again: got %+v, want at least 400 entries, all audited", got)
 	}
 }
 
@@ -546,7 +546,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 		proof.Texts = []detached.Text{text}
 		receipt, err := r.Submit(t.Context(), proof.Submission())
 		if err != nil || !receipt.Accepted() {
-			t.Fatalf("%s: %+v, %v", action, receipt, err)
+			t.Fatalf("submit %s: %+v, %v; want it accepted", action, receipt, err)
 		}
 		return receipt.Digest
 	}

@@ -90,13 +90,21 @@ func (c *chain) take(index int64, text []byte) error {
 	}
 
 	c.document = next
-	c.passed = c.passed || c.trusted != nil && c.trusted.Digest() == digest
+	if c.trusted != nil && c.trusted.Digest() == digest {
+		c.passed = true
+	}
 	return nil
 }
 
 func mayNameDocument(index int64, text []byte) bool {
-	return index == 0 || bytes.Contains(text, []byte(action.FederationAdopt)) || bytes.Contains(text, []byte(action.FederationApprove)) ||
-		bytes.Contains(text, []byte(action.RegionRecover)) || bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
+	if index == 0 {
+		return true
+	}
+
+	return bytes.Contains(text, []byte(action.FederationAdopt)) ||
+		bytes.Contains(text, []byte(action.FederationApprove)) ||
+		bytes.Contains(text, []byte(action.RegionRecover)) ||
+		bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
 }
 
 // copyNamed copies the proposed document or the report that an entry names. Without it, nobody can execute the entry

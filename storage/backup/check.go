@@ -54,9 +54,9 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		return nil, err
 	}
 
-	c := &Contents{}
+	contents := &Contents{}
 	if err := d.checkCertificates(ctx, newest.Size); err != nil {
-		c.Faults = append(c.Faults, err.Error())
+		contents.Faults = append(contents.Faults, err.Error())
 	}
 
 	erased := erasures{memories: map[string]*storedMemory{}}
@@ -79,8 +79,10 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		}
 
 		if digest, ok := e.PutsInForce(); ok {
-			if text, err := d.read(documentsName, documentFile(digest)); err != nil || federation.DigestOf(text) != digest {
-				c.Faults = append(c.Faults, d.path(documentsName, documentFile(digest))+" is damaged or missing")
+			text, err := d.read(documentsName, documentFile(digest))
+			if err != nil || federation.DigestOf(text) != digest {
+				contents.Faults = append(contents.Faults,
+					d.path(documentsName, documentFile(digest))+" is damaged or missing")
 			}
 		}
 
@@ -89,7 +91,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c, d.checkTexts(c, newest.Size, signed, erased.list)
+	return contents, d.checkTexts(contents, newest.Size, signed, erased.list)
 }
 
 type textKey struct {
@@ -97,10 +99,10 @@ type textKey struct {
 	sum   [sha256.Size]byte
 }
 
-func (d Dir) checkTexts(c *Contents, size int64, signed map[textKey]bool, erasures []fsm.Erasure) error {
+func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []fsm.Erasure) error {
 	counts, err := d.textCounts()
 	if err != nil {
-		c.Faults = append(c.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
+		contents.Faults = append(contents.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
 	}
 
 	names, err := textstore.Files(d.Texts())
@@ -108,31 +110,36 @@ func (d Dir) checkTexts(c *Contents, size int64, signed map[textKey]bool, erasur
 		return fmt.Errorf("check the texts: %w", err)
 	}
 
-	inspect, intact := textstore.Inspect(erasures), map[textKey]bool{} // a repaired text is in two files
+	inspect := textstore.Inspect(erasures)
+
+	// A repaired text is in two files, and one intact copy is enough.
+	intact := map[textKey]bool{}
 	for _, name := range names {
 		found, err := inspect(d.path(textsName, name))
 		if err != nil {
-			c.Faults = append(c.Faults, err.Error())
+			contents.Faults = append(contents.Faults, err.Error())
 		}
 
-		c.Missing += max(0, counts[name]-int64(len(found)))
+		contents.Missing += max(0, counts[name]-int64(len(found)))
 		delete(counts, name)
 		for _, f := range found {
-			if key := (textKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size { // an interrupted run leaves texts of later entries
-				intact[key] = intact[key] || f.Intact && signed[key]
+			// An interrupted run leaves texts of later entries.
+			if key := (textKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size {
+				valid := f.Intact && signed[key]
+				intact[key] = intact[key] || valid
 			}
 		}
 	}
 
 	for count := range maps.Values(counts) {
-		c.Missing += count
+		contents.Missing += count
 	}
 
 	for ok := range maps.Values(intact) {
 		if ok {
-			c.Present++
+			contents.Present++
 		} else {
-			c.Damaged++
+			contents.Damaged++
 		}
 	}
 

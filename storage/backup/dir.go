@@ -77,7 +77,9 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 
 	c, err := fsm.UnverifiedCheckpoint(note)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, see \"A backup is damaged\" in docs/guides/operations.md", d.path(checkpointName), err)
+		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, "+
+			"see \"A backup is damaged\" in docs/guides/operations.md",
+			d.path(checkpointName), err)
 	}
 	return c, nil
 }
@@ -99,7 +101,8 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	// Other folders have "documents" or "texts" too. Every run makes the lock file first, and a copy without that file
 	// has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
-		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName, textsName, countsName)
+		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
+			textsName, countsName)
 	}
 
 	for _, f := range files {

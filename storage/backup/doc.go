@@ -3,7 +3,8 @@
 // The directory has the layout of c2sp.org/tlog-tiles, so other tools can copy, serve and check it. The package
 // promises that
 //   - every entry and every hash was checked against the certified root before it was written;
-//   - the file checkpoint is replaced last, so a run that was killed leaves the backup as it was, and the next run continues;
+//   - the file checkpoint is replaced last, so a run that was killed leaves the backup as it was,
+//     and the next run continues;
 //   - a backup never goes back to fewer entries, and never mixes two ledgers.
 //
 // It does not execute the entries. Package audit does that, and reads a [Dir] as it reads a node.

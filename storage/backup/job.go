@@ -26,13 +26,15 @@ type Job struct {
 // Run is [Run], but it also tells the node about a complete backup, so that its metrics show it.
 func (j *Job) Run(ctx context.Context) (Report, error) {
 	cfg := j.Config
-	cfg.Source, cfg.Stale = j.Client, j.Client.Stale()
+	cfg.Source = j.Client
+	cfg.Stale = j.Client.Stale()
 	if j.Reader != nil {
 		fed, err := cfg.Stale.Federation(ctx)
 		if err != nil {
 			return Report{}, err
 		}
-		cfg.Token, err = client.ReaderToken(j.Reader, checkpoint.Origin(fed.Federation, fed.Region), time.Now().Add(tokenLifetime))
+		cfg.Token, err = client.ReaderToken(j.Reader, checkpoint.Origin(fed.Federation, fed.Region),
+			time.Now().Add(tokenLifetime))
 		if err != nil {
 			return Report{}, err
 		}

@@ -52,12 +52,15 @@ var errOtherRegion = errors.New("choose another directory")
 
 // Lasting reports whether later runs will fail like this one until somebody acts.
 func Lasting(err error) bool {
-	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
+	p, ok := errors.AsType[*client.Problem](err)
+	if ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
 		return true
 	}
-	return slices.ContainsFunc([]error{audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS}, func(e error) bool {
-		return errors.Is(err, e)
-	})
+
+	lasting := []error{
+		audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
+	}
+	return slices.ContainsFunc(lasting, func(e error) bool { return errors.Is(err, e) })
 }
 
 // Source is the node whose ledger is copied. [client.Client] implements it.
@@ -216,7 +219,9 @@ func (r *run) federation(ctx context.Context) (*client.Federation, error) {
 	defer cancel()
 
 	if _, err := r.Source.Federation(ctx); err != nil {
-		r.Source, r.node.Source, r.report.Leaderless = r.Stale, r.Stale, true
+		r.Source = r.Stale
+		r.node.Source = r.Stale
+		r.report.Leaderless = true
 	}
 	return fed, nil
 }
@@ -246,7 +251,9 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 		case err == nil && (r.report.Missing == 0 || r.report.Leaderless), err == nil && time.Now().After(until):
 			return nil
 		case time.Now().After(until):
-			return fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: run `bizra status` to see what is missing: %w", err)
+			return fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: "+
+				"run `bizra status` to see what is missing: %w",
+				err)
 		}
 
 		if err := periodic.Sleep(ctx, certificatePoll); err != nil {
@@ -260,7 +267,8 @@ func (r *run) continues() error {
 	var err error
 	switch {
 	case r.now.Size < r.was.Size:
-		return fmt.Errorf("%w: it has %d entries, but the node's newest certificate covers %d: choose a node that is up to date. If the region has lost entries, keep this backup and start another one in a new directory",
+		return fmt.Errorf("%w: it has %d entries, but the node's newest certificate covers %d: choose a node that is "+
+			"up to date. If the region has lost entries, keep this backup and start another one in a new directory",
 			ErrOlder, r.was.Size, r.now.Size)
 	case r.now.Size > r.was.Size:
 		err = r.tiles.CheckExtends(tlog.Tree{N: r.was.Size, Hash: r.was.Root})
@@ -270,7 +278,10 @@ func (r *run) continues() error {
 	}
 
 	if errors.Is(err, audit.ErrNotValid) {
-		return fmt.Errorf("the node's ledger does not continue the backup: %w. Keep this backup. If the region was recovered without some entries, start another backup in a new directory; otherwise find out which of the two is wrong", err)
+		return fmt.Errorf("the node's ledger does not continue the backup: %w. Keep this backup. "+
+			"If the region was recovered without some entries, start another backup in a new directory; "+
+			"otherwise find out which of the two is wrong",
+			err)
 	}
 	return err
 }
@@ -339,7 +350,8 @@ func (r *run) readEntries(number int64) (data []byte, entries [][]byte, err erro
 	data, entries, err = r.tiles.Entries(number)
 	r.node.local = false
 	if errors.Is(err, audit.ErrNotValid) {
-		data, entries, err = r.tiles.Entries(number) // the file is damaged, or belongs to a ledger that was never certified
+		// The file is damaged, or belongs to a ledger that was never certified.
+		data, entries, err = r.tiles.Entries(number)
 	}
 	if err == nil {
 		r.last = bundle{number, data, entries}
@@ -387,7 +399,10 @@ func (r *run) finish() error {
 // repairCertificates begins a new list of certificates if the old one is damaged. The newest certificate covers all
 // entries.
 func (r *run) repairCertificates() error {
-	if r.was == nil || r.Dir.checkCertificates(r.chain.ctx, r.was.Size) == nil && r.certificatesVerify() {
+	if r.was == nil {
+		return nil
+	}
+	if r.Dir.checkCertificates(r.chain.ctx, r.was.Size) == nil && r.certificatesVerify() {
 		return nil
 	}
 	return os.RemoveAll(r.Dir.path(certificatesName))
@@ -426,7 +441,8 @@ func (m *mirror) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 }
 
 func (m *mirror) DocumentText(ctx context.Context, digest string) ([]byte, error) {
-	if text, err := m.dir.DocumentText(ctx, digest); err == nil && fmt.Sprintf("%x", federation.DigestOf(text)) == digest {
+	text, err := m.dir.DocumentText(ctx, digest)
+	if err == nil && fmt.Sprintf("%x", federation.DigestOf(text)) == digest {
 		return text, nil
 	}
 	return m.Source.DocumentText(ctx, digest)

@@ -56,16 +56,10 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 			return err
 		}
 
-		var block []byte
-		for i := range page.Texts {
-			if page.Texts[i].Index >= r.now.Size {
-				break
-			}
-			if block, err = r.appendText(block, &page.Texts[i]); err != nil {
-				return err
-			}
+		block, err := r.blockOf(page.Texts)
+		if err != nil {
+			return err
 		}
-
 		if err := texts.Add(block); err != nil {
 			return err
 		}
@@ -81,6 +75,20 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 
 	_, err = texts.Erase(erasures, from)
 	return err
+}
+
+// blockOf checks and encodes those texts of a page whose entries the certificate covers.
+func (r *run) blockOf(texts []client.EntryText) (block []byte, err error) {
+	for i := range texts {
+		if texts[i].Index >= r.now.Size {
+			break
+		}
+		if block, err = r.appendText(block, &texts[i]); err != nil {
+			return nil, err
+		}
+	}
+
+	return block, nil
 }
 
 // countTexts adds the new files of texts to the counts. After a run over all entries, nothing is missing, so it counts
@@ -183,7 +191,8 @@ func (r *run) appendText(block []byte, t *client.EntryText) ([]byte, error) {
 
 	text := detached.Text{Text: t.Text}
 	belongs := e.Envelope != nil && pci.DecodeHex(text.Salt[:], t.Salt)
-	if !belongs || !slices.ContainsFunc(detached.In(e.Envelope.Payload.Data), func(d detached.Digest) bool { return d.SHA256 == text.Sum() }) {
+	isOfText := func(d detached.Digest) bool { return d.SHA256 == text.Sum() }
+	if !belongs || !slices.ContainsFunc(detached.In(e.Envelope.Payload.Data), isOfText) {
 		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
 			audit.ErrNotValid, t.Index)
 	}

@@ -25,7 +25,9 @@ const (
 	propertyOrigin      = "bizra.origin"
 	propertySize        = "bizra.size"
 	propertyCertificate = "bizra.certificate"
-	propertyDocuments   = "bizra.documents" // a line for each federation document that was in force, with the signatures that adopted it
+
+	// This has a line for each federation document that was in force, with the signatures that adopted it.
+	propertyDocuments = "bizra.documents"
 )
 
 // ErrNotValid is wrapped by every error that shows a fault in a table.
@@ -53,7 +55,9 @@ func parseSigned(note []byte) (signed, error) {
 func newest(ctx context.Context, source audit.Source) (signed, error) {
 	note, err := source.Checkpoint(ctx)
 	if errors.Is(err, client.ErrNotFound) {
-		err = fmt.Errorf("there is no certificate yet: try again in a moment, or run `bizra status` to see what is missing: %w", err)
+		err = fmt.Errorf(
+			"there is no certificate yet: try again in a moment, or run `bizra status` to see what is missing: %w",
+			err)
 	} else if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = fmt.Errorf("no node answers: start one with `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
 			op)
@@ -80,15 +84,19 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 	switch {
 	case has.Size == 0, s.tree() == has.tree():
 		return nil
-	case s.Size < has.Size && s.TimeMillis <= has.TimeMillis: // log time never goes back, so a shorter ledger with a later time is another one
-		return fmt.Errorf("%w: it has %d entries, but the source only %d. Choose a source that is up to date. If the region has lost entries, keep this lake and export to a new one", errBehind, has.Size, s.Size)
+	case s.Size < has.Size && s.TimeMillis <= has.TimeMillis:
+		// Log time never goes back, so a shorter ledger with a later time is another one.
+		return fmt.Errorf("%w: it has %d entries, but the source only %d. Choose a source that is up to date. "+
+			"If the region has lost entries, keep this lake and export to a new one",
+			errBehind, has.Size, s.Size)
 	case s.Size > has.Size:
 		err = audit.NewTiles(ctx, source, "", s.tree()).CheckExtends(has.tree())
 		if !errors.Is(err, audit.ErrNotValid) {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: the %d entries of %s do not begin with the table's %d. If the region was restored or created again, as `bizra dev` is in a new folder, export to a new lake. "+
+	return fmt.Errorf("%w: the %d entries of %s do not begin with the table's %d. "+
+		"If the region was restored or created again, as `bizra dev` is in a new folder, export to a new lake. "+
 		"Otherwise keep this one as evidence, and run `bizra audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
 }
 
@@ -105,14 +113,14 @@ type chain struct {
 // readProperties returns a table's certificate and documents. It verifies the one under the others. A new table has a
 // certificate of size 0.
 func readProperties(
-	name table.Name, p map[string]string, trusted *federation.Document,
+	name table.Name, properties map[string]string, trusted *federation.Document,
 ) (has signed, c *chain, err error) {
 	c = &chain{trusted: trusted}
-	if p[propertySize] == "0" {
+	if properties[propertySize] == "0" {
 		return has, c, nil
 	}
 
-	for line := range strings.Lines(p[propertyDocuments]) {
+	for line := range strings.Lines(properties[propertyDocuments]) {
 		v, err := pci.Parse([]byte(line), pci.Limits{
 			BytesMax: 2 * federation.DocumentBytesMax,
 			DepthMax: 2 * pci.DepthMax,
@@ -125,11 +133,15 @@ func readProperties(
 		}
 	}
 
-	has, err = parseSigned([]byte(p[propertyCertificate]))
+	has, err = parseSigned([]byte(properties[propertyCertificate]))
 	if err == nil {
 		err = c.verify(has)
 	}
-	if err == nil && (has.name() != name || has.Origin != p[propertyOrigin] || strconv.FormatInt(has.Size, 10) != p[propertySize]) {
+	matchesTable := func() bool {
+		return has.name() == name && has.Origin == properties[propertyOrigin] &&
+			strconv.FormatInt(has.Size, 10) == properties[propertySize]
+	}
+	if err == nil && !matchesTable() {
 		err = fmt.Errorf("it covers %d entries of %s, but the table's name or properties say otherwise",
 			has.Size, has.Origin)
 	}
@@ -154,8 +166,11 @@ func (c *chain) add(a *fsm.Adoption) (err error) {
 		return fmt.Errorf("version %d of the federation document: %w", a.Version, err)
 	}
 
-	c.inForce, c.lines = next, append(a.AppendCanonical(c.lines), '\n')
-	c.reached = c.reached || c.trusted != nil && c.trusted.Digest() == next.Digest()
+	c.inForce = next
+	c.lines = append(a.AppendCanonical(c.lines), '\n')
+	if c.trusted != nil && c.trusted.Digest() == next.Digest() {
+		c.reached = true
+	}
 	return nil
 }
 
@@ -196,6 +211,7 @@ func (c *chain) vouched() error {
 	if c.trusted == nil || c.reached {
 		return nil
 	}
-	return fmt.Errorf("your federation document, version %d with digest %x, was never in force in these entries, which end under version %d with digest %x: give a version that was",
+	return fmt.Errorf("your federation document, version %d with digest %x, was never in force in these entries, "+
+		"which end under version %d with digest %x: give a version that was",
 		c.trusted.Version, c.trusted.Digest(), c.inForce.Version, c.inForce.Digest())
 }

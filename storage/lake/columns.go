@@ -48,8 +48,12 @@ type row map[string]any
 // tables fail verification.
 func rowOf(e *fsm.Entry, text string) row {
 	r := make(row, 32)
-	r["idx"], r["action"], r["entry"] = e.Index, e.Kind, text
-	r["time"] = arrow.Timestamp(min(max(e.ClockMillis(), 0), millisMax) * 1000) // log time stays ahead after a clock was wrong
+	r["idx"] = e.Index
+	r["action"] = e.Kind
+	r["entry"] = text
+
+	// Log time stays ahead after a clock was wrong.
+	r["time"] = arrow.Timestamp(min(max(e.ClockMillis(), 0), millisMax) * 1000)
 	if b := e.Outcome.Breaker; b != nil {
 		r.set("agent", b.AgentID)
 	}
@@ -60,21 +64,24 @@ func rowOf(e *fsm.Entry, text string) row {
 }
 
 func (r row) addProof(e *fsm.Entry) {
-	o := &e.Outcome
+	result := &e.Outcome
 	actionName := e.Envelope.Payload.Action
 	data := e.Envelope.Payload.Data
 	meta := wire.ReadCallMeta(data)
-	accepted := o.Code == pci.Success
-	r["action"], r["outcome"], r["ihsan"], r["snr"] = actionName, wire.OutcomeDenied, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
+	accepted := result.Code == pci.Success
+	r["action"] = actionName
+	r["outcome"] = wire.OutcomeDenied
+	r["ihsan"] = e.Envelope.Metadata.IhsanScore
+	r["snr"] = e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}
 
 	r.set("agent", e.Envelope.Sender.AgentID)
-	r.set("reason", o.Reason)
-	r.set("state", o.State)
-	if o.Fate != nil {
-		r["fate"] = o.Fate.Composite
+	r.set("reason", result.Reason)
+	r.set("state", result.State)
+	if result.Fate != nil {
+		r["fate"] = result.Fate.Composite
 	}
 	if actionName == action.AgentRegister && accepted {
 		r.set("registered", data.At("agent_id").String())
@@ -89,9 +96,9 @@ func (r row) addProof(e *fsm.Entry) {
 		r.addModel(meta.Inference, accepted)
 	}
 
-	if o.Ruling != nil {
-		r.set("rule", o.Ruling.Rule)
-		r.set("approver", cmp.Or(o.Ruling.Approver, o.Ruling.Approval))
+	if result.Ruling != nil {
+		r.set("rule", result.Ruling.Rule)
+		r.set("approver", cmp.Or(result.Ruling.Approver, result.Ruling.Approval))
 	}
 }
 

@@ -76,8 +76,12 @@ type Report struct {
 }
 
 func (r *Report) describe(t *table.Table, has signed) {
-	r.Origin, r.Location, r.Entries, r.Root = has.Origin, t.Location(), has.Size, has.Root
-	r.LogTime, r.Digest = time.UnixMilli(min(has.TimeMillis, millisMax)).UTC(), fmt.Sprintf("%x", has.DocumentDigest)
+	r.Origin = has.Origin
+	r.Location = t.Location()
+	r.Entries = has.Size
+	r.Root = has.Root
+	r.LogTime = time.UnixMilli(min(has.TimeMillis, millisMax)).UTC()
+	r.Digest = fmt.Sprintf("%x", has.DocumentDigest)
 }
 
 type export struct {
@@ -109,7 +113,8 @@ func Follow(
 
 	entries := m.Gauge("entries", "Entries in the table.")
 	certified := m.Gauge("attested_entries", "Entries under the newest certificate of the node.")
-	success := m.Gauge("last_success_timestamp_seconds", "When an export last committed, or found the table up to date.")
+	success := m.Gauge("last_success_timestamp_seconds",
+		"When an export last committed, or found the table up to date.")
 	failures := m.Counter("failures_total", "Exports that failed.")
 	for {
 		var added int64
@@ -122,7 +127,9 @@ func Follow(
 			}
 		}}
 		if err := x.run(ctx); ctx.Err() == nil {
-			if backup.Lasting(err) || errors.Is(err, ErrNotValid) || errors.Is(err, ErrOtherLedger) || errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading) {
+			wrongContent := errors.Is(err, ErrNotValid) || errors.Is(err, ErrOtherLedger)
+			wrongFormat := errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading)
+			if backup.Lasting(err) || wrongContent || wrongFormat {
 				return err
 			}
 			failures.Add(instrument.Bool(err != nil))
@@ -144,7 +151,8 @@ func (x *export) run(ctx context.Context) error {
 		switch {
 		case errors.Is(err, errBehind) && raced: // the winner has a newer certificate than our source
 			return nil
-		case errors.Is(err, errBehind) && tries == 1: // a commit may have come between our reads of the certificate and of the table
+		case errors.Is(err, errBehind) && tries == 1:
+		// A commit may have come between our reads of the certificate and of the table.
 		case !errors.Is(err, table.ErrConflict), tries >= conflictsMax:
 			return err
 		case x.report.Entries > had:
@@ -237,7 +245,8 @@ func (x *export) next(ctx context.Context) (signed, error) {
 func (x *export) commit(ctx context.Context, t *table.Table) error {
 	to, err := x.next(ctx)
 	if err == nil && x.Reader != nil {
-		x.Token, err = client.ReaderToken(x.Reader, checkpoint.Origin(to.Federation(), to.Region()), time.Now().Add(tokenLifetime))
+		x.Token, err = client.ReaderToken(x.Reader, checkpoint.Origin(to.Federation(), to.Region()),
+			time.Now().Add(tokenLifetime))
 	}
 	if err != nil {
 		return err
@@ -303,7 +312,9 @@ func (x *export) bundles(size int64) jobs[bundle] {
 			base := next - next%torchwood.TileWidth
 			_, texts, err := tiles.Entries(base / torchwood.TileWidth)
 			next = min(base+torchwood.TileWidth, size)
-			if end := next; err != nil || !start(func() (bundle, error) { return newBundle(from, texts[from-base:end-base]) }) {
+			end := next
+			build := func() (bundle, error) { return newBundle(from, texts[from-base:end-base]) }
+			if err != nil || !start(build) {
 				return err
 			}
 		}
@@ -313,7 +324,7 @@ func (x *export) bundles(size int64) jobs[bundle] {
 }
 
 func newBundle(from int64, texts [][]byte) (bundle, error) {
-	b := bundle{end: from}
+	built := bundle{end: from}
 	schema := Schema()
 	rows := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	defer rows.Release()
@@ -321,14 +332,14 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 	rows.Reserve(len(texts))
 	for _, text := range texts {
 		e, err := fsm.ParseEntry(text)
-		if err == nil && e.Index != b.end {
+		if err == nil && e.Index != built.end {
 			err = fmt.Errorf("it has the index %d", e.Index)
 		}
 		if err != nil {
-			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, b.end, err)
+			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, built.end, err)
 		}
 		if _, adopts := e.PutsInForce(); adopts {
-			b.adopting = append(b.adopting, e)
+			built.adopting = append(built.adopting, e)
 		}
 
 		r := rowOf(e, string(text))
@@ -336,11 +347,11 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 			appendValue(column, r[schema.Field(i).Name])
 		}
 
-		b.end++
+		built.end++
 	}
 
-	b.rows = rows.NewRecordBatch()
-	return b, nil
+	built.rows = rows.NewRecordBatch()
+	return built, nil
 }
 
 // jobs calls start with each of its jobs, until start returns false.

@@ -43,30 +43,31 @@ type verifier struct {
 // A source of the same origin must continue the table. Its hashes also name a changed entry where no signature shows
 // the change.
 func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err error) {
-	v := verifier{Config: cfg, first: finding{index: math.MaxInt64}}
+	checker := verifier{Config: cfg, first: finding{index: math.MaxInt64}}
 	defer func() {
 		if errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading) {
 			err = fmt.Errorf("%w: %w", ErrNotValid, err)
 		}
 	}()
 
-	if v.table, err = cfg.Lake.Load(ctx, name, Schema()); err != nil {
+	if checker.table, err = cfg.Lake.Load(ctx, name, Schema()); err != nil {
 		return r, err
 	}
 
-	found := v.table.Found(ctx, cfg.Moved) // now, before an export commits again; reported last, because a changed row matters more
+	// Check this now, before an export commits again. Report it last, because a changed row matters more.
+	found := checker.table.Found(ctx, cfg.Moved)
 	var documents *chain
-	if v.has, documents, err = readProperties(name, v.table.Properties(), cfg.Document); err != nil {
+	if checker.has, documents, err = readProperties(name, checker.table.Properties(), cfg.Document); err != nil {
 		return r, err
 	}
-	if v.has.Size == 0 {
+	if checker.has.Size == 0 {
 		return r, fmt.Errorf("%w: it has no certificate: let an export finish", ErrNotValid)
 	}
 	if err := documents.vouched(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrNotValid, err)
 	}
 
-	r.describe(v.table, v.has)
+	r.describe(checker.table, checker.has)
 	var head signed
 	if cfg.Source != nil {
 		if head, err = newest(ctx, cfg.Source); err != nil {
@@ -74,18 +75,18 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 		}
 	}
 
-	if head.Origin != v.has.Origin {
-		v.Source = nil
+	if head.Origin != checker.has.Origin {
+		checker.Source = nil
 	}
-	if err := v.rows(ctx); err != nil {
+	if err := checker.rows(ctx); err != nil {
 		return r, err
 	}
-	if err := cmp.Or(v.table.Check(ctx), found); err != nil || v.Source == nil {
+	if err := cmp.Or(checker.table.Check(ctx), found); err != nil || checker.Source == nil {
 		return r, err
 	}
 
 	r.Attested = head.Size
-	return r, head.continues(ctx, v.Source, v.has)
+	return r, head.continues(ctx, checker.Source, checker.has)
 }
 
 func (v *verifier) rows(ctx context.Context) (err error) {
@@ -129,7 +130,8 @@ func (v *verifier) locate(ctx context.Context) (err error) {
 		err = errors.Join(err, fmt.Errorf("the signatures could not be checked: %w", serr))
 	}
 
-	found := "the entries do not have the attested root, but no row shows why: signatures do not cover an entry's time and outcome. To find the row"
+	found := "the entries do not have the attested root, but no row shows why: " +
+		"signatures do not cover an entry's time and outcome. To find the row"
 	if v.first.fault != "" {
 		found = fmt.Sprintf("row %d %s. To rule out a changed entry before it", v.first.index, v.first.fault)
 	}
@@ -146,7 +148,7 @@ func (v *verifier) note(f finding) {
 // scan checks each row by itself, on several processors, and calls found with the results, one at a time.
 func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string, found func(finding) error) error {
 	var done int64
-	for findings, err := range inOrder(ctx, func(ctx context.Context, start func(func() ([]finding, error)) bool) error {
+	startChecks := func(ctx context.Context, start func(func() ([]finding, error)) bool) error {
 		for batch, err := range v.table.Scan(ctx) {
 			if err != nil {
 				return err
@@ -157,7 +159,9 @@ func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string,
 			}
 		}
 		return nil
-	}) {
+	}
+
+	for findings, err := range inOrder(ctx, startChecks) {
 		for i := 0; i < len(findings) && err == nil; i++ {
 			err = found(findings[i])
 		}
@@ -222,15 +226,22 @@ func checkSignature(e *fsm.Entry, _ row) string {
 }
 
 // place stores the hash of a row's entry.
-func (v *verifier) place(f finding) (err error) {
-	var there tlog.Hash
+func (v *verifier) place(f finding) error {
 	if f.index < 0 || f.index >= v.has.Size {
 		f.fault = fmt.Sprintf("was added: the certificate covers the rows 0 to %d", v.has.Size-1)
-	} else if _, err = v.leaves.ReadAt(there[:], f.index*tlog.HashSize); there != (tlog.Hash{}) {
+		v.note(f)
+		return nil
+	}
+
+	var stored tlog.Hash
+	offset := f.index * tlog.HashSize
+	_, err := v.leaves.ReadAt(stored[:], offset)
+	if stored != (tlog.Hash{}) {
 		f.fault = "is there more than once"
 	} else if err == nil {
-		_, err = v.leaves.WriteAt(f.leaf[:], f.index*tlog.HashSize)
+		_, err = v.leaves.WriteAt(f.leaf[:], offset)
 	}
+
 	v.note(f)
 	return err
 }

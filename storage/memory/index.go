@@ -73,18 +73,23 @@ CREATE TABLE memories (place INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, entry
 	replaced_by TEXT NOT NULL DEFAULT '', forgotten INTEGER NOT NULL, hidden INTEGER NOT NULL DEFAULT 0,
 	missing INTEGER); -- the index in the ledger, while the text has not arrived
 CREATE INDEX memories_missing ON memories (missing) WHERE missing NOTNULL;
-CREATE TABLE texts (entry INTEGER PRIMARY KEY, place INTEGER NOT NULL, text BLOB NOT NULL, terms BLOB NOT NULL); -- entry counts texts as they arrive
-CREATE VIRTUAL TABLE words USING fts5 (terms, content=texts, content_rowid=place, columnsize=0, tokenize='porter ascii');
+-- entry counts texts as they arrive
+CREATE TABLE texts (entry INTEGER PRIMARY KEY, place INTEGER NOT NULL, text BLOB NOT NULL, terms BLOB NOT NULL);
+CREATE VIRTUAL TABLE words USING fts5 (terms, content=texts, content_rowid=place, columnsize=0,
+	tokenize='porter ascii');
 INSERT INTO words (words, rank) VALUES ('secure-delete', 1);
 CREATE VIRTUAL TABLE vocabulary USING fts5vocab (words, instance);
-CREATE TABLE vectors (place INTEGER NOT NULL, model TEXT NOT NULL, vector BLOB NOT NULL); -- int8, one for each piece of a text
+-- int8, one for each piece of a text
+CREATE TABLE vectors (place INTEGER NOT NULL, model TEXT NOT NULL, vector BLOB NOT NULL);
 CREATE INDEX vectors_place ON vectors (place);
 CREATE TABLE position (entries INTEGER NOT NULL, ledger TEXT NOT NULL);
 INSERT INTO position VALUES (0, '');
 PRAGMA user_version = %d;`
-	pragmas = "?_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)&_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)"
+	pragmas = "?_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)" +
+		"&_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)"
 
-	selectMemories = `SELECT m.place, memory, replaced_by, forgotten, hidden, iif(forgotten, '', text), iif(forgotten, '', terms)
+	selectMemories = `SELECT m.place, memory, replaced_by, forgotten, hidden,
+		iif(forgotten, '', text), iif(forgotten, '', terms)
 		FROM memories m JOIN texts USING (entry) `
 )
 
@@ -190,7 +195,8 @@ var errDamaged = errors.New("it has another version, or its rows make no sense")
 
 func (x *Index) removeIfDamaged(err error) bool {
 	e, ok := errors.AsType[*sqlite.Error](err)
-	damaged := errors.Is(err, errDamaged) || ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
+	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
+	damaged := errors.Is(err, errDamaged) || corrupt
 	if damaged {
 		x.options.Log.Warn("the index of memories is damaged, and is rebuilt from the ledger", "error", err)
 		x.remove()
@@ -214,7 +220,8 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	_ = f.Close() // nothing was written
-	x.db, err = sql.Open("sqlite", "file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas)
+	x.db, err = sql.Open("sqlite",
+		"file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas)
 	if err != nil {
 		return err
 	}
@@ -246,7 +253,8 @@ func (x *Index) connect(ctx context.Context) error {
 		return err
 	}
 
-	return errors.Join(x.loadVectors(ctx), x.truncateLog(ctx)) // a crash may have come between forgetting and truncating
+	// A crash may have come between forgetting and truncating.
+	return errors.Join(x.loadVectors(ctx), x.truncateLog(ctx))
 }
 
 // truncateLog empties SQLite's write-ahead log, which has old versions of pages.
@@ -293,7 +301,8 @@ func (x *Index) read(
 		fixed, terms string
 		m            Memory
 	)
-	return x.query(ctx, selectMemories+clause, args, []any{&place, &fixed, &m.ReplacedBy, &m.Forgotten, &m.Hidden, &m.Text, &terms}, func() error {
+	columns := []any{&place, &fixed, &m.ReplacedBy, &m.Forgotten, &m.Hidden, &m.Text, &terms}
+	return x.query(ctx, selectMemories+clause, args, columns, func() error {
 		var all Memory
 		if err := json.Unmarshal([]byte(fixed), &all); err != nil {
 			return errDamaged
@@ -311,7 +320,8 @@ func (x *Index) addRow(m Memory, terms string) *row {
 	n, ok := x.numbers[m.Key]
 	if !ok {
 		n = int64(len(x.scopes))
-		x.numbers[m.Key], x.scopes = n, append(x.scopes, nil)
+		x.numbers[m.Key] = n
+		x.scopes = append(x.scopes, nil)
 	}
 	r := &row{place: n<<32 | int64(len(x.scopes[n])), entry: m.Index, time: m.Time, until: m.Until, author: m.Author}
 	x.scopes[n] = append(x.scopes[n], r)
@@ -321,7 +331,9 @@ func (x *Index) addRow(m Memory, terms string) *row {
 
 // setRow sets what depends on the text.
 func (x *Index) setRow(r *row, m Memory, terms string) {
-	r.hash, r.terms, r.dead = maphash.String(x.seed, m.Text), strings.Count(terms, " ")+1, m.Forgotten || m.Hidden || m.ReplacedBy != ""
+	r.hash = maphash.String(x.seed, m.Text)
+	r.terms = strings.Count(terms, " ") + 1
+	r.dead = m.Forgotten || m.Hidden || m.ReplacedBy != ""
 	if x.options.Embed != nil {
 		x.pending = append(x.pending, r)
 	}
@@ -329,8 +341,10 @@ func (x *Index) setRow(r *row, m Memory, terms string) {
 
 // row returns the row at a place, or nil.
 func (x *Index) row(place int64) *row {
-	if n, i := place>>32, place&(1<<32-1); n >= 0 && n < int64(len(x.scopes)) && i < int64(len(x.scopes[n])) {
-		return x.scopes[n][i]
+	scope := place >> 32
+	position := place & (1<<32 - 1)
+	if scope >= 0 && scope < int64(len(x.scopes)) && position < int64(len(x.scopes[scope])) {
+		return x.scopes[scope][position]
 	}
 	return nil
 }

@@ -22,28 +22,32 @@ func (x *Index) Bind(ctx context.Context, ledger string) error {
 
 // Missing returns the memories that wait for their texts, from an entry on.
 func (tx *Tx) Missing(from int64) (all []Memory, err error) {
-	err = tx.x.read(context.Background(), `WHERE missing >= ? ORDER BY missing`, []any{from}, func(_ int64, m Memory, _ string) error {
-		all = append(all, m)
-		return nil
-	})
+	err = tx.x.read(context.Background(), `WHERE missing >= ? ORDER BY missing`, []any{from},
+		func(_ int64, m Memory, _ string) error {
+			all = append(all, m)
+			return nil
+		})
 	return all, err
 }
 
 // IDs returns the ids of the memories that have a text, or wait for one.
 func (tx *Tx) IDs() (ids []string, err error) {
 	var id string
-	err = tx.x.query(context.Background(), `SELECT id FROM memories WHERE NOT forgotten OR missing NOTNULL`, nil, []any{&id}, func() error {
-		ids = append(ids, id)
-		return nil
-	})
+	err = tx.x.query(context.Background(), `SELECT id FROM memories WHERE NOT forgotten OR missing NOTNULL`, nil,
+		[]any{&id}, func() error {
+			ids = append(ids, id)
+			return nil
+		})
 	return ids, err
 }
 
 // Fill gives a memory of [Tx.Missing] its text.
 func (tx *Tx) Fill(m Memory, text string) error {
-	x, ctx := tx.x, context.Background()
+	x := tx.x
+	ctx := context.Background()
 	var place int64
-	if err := x.db.QueryRowContext(ctx, `SELECT place FROM memories WHERE id = ?`, m.ID).Scan(&place); err != nil || x.row(place) == nil {
+	err := x.db.QueryRowContext(ctx, `SELECT place FROM memories WHERE id = ?`, m.ID).Scan(&place)
+	if err != nil || x.row(place) == nil {
 		return errors.Join(errDamaged, err)
 	}
 
@@ -52,5 +56,8 @@ func (tx *Tx) Fill(m Memory, text string) error {
 	terms := m.terms()
 	x.setRow(x.row(place), m, terms)
 	return errors.Join(tx.addText(place, text, terms),
-		x.exec(ctx, `UPDATE memories SET entry = (SELECT max(entry) FROM texts), forgotten = 0, missing = NULL WHERE id = ?`, m.ID), tx.replace(m.ID))
+		x.exec(ctx,
+			`UPDATE memories SET entry = (SELECT max(entry) FROM texts), forgotten = 0, missing = NULL WHERE id = ?`,
+			m.ID),
+		tx.replace(m.ID))
 }

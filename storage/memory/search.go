@@ -53,7 +53,9 @@ func (x *Index) Search(
 		limit = ResultsMax
 	}
 
-	listing, terms, vector := strings.TrimSpace(query) == "", queryTerms(query), x.embedQuery(ctx, query)
+	listing := strings.TrimSpace(query) == ""
+	terms := queryTerms(query)
+	vector := x.embedQuery(ctx, query)
 	err = x.do(ctx, func(ctx context.Context) error {
 		v := x.view(allowed, now.UnixMilli())
 		scores, err := x.rank(ctx, v, terms, vector)
@@ -61,13 +63,7 @@ func (x *Index) Search(
 			return err
 		}
 
-		hash := maphash.String(x.seed, query)
-		for i, r := range v.rows {
-			if r != nil && (listing || r.hash == hash) {
-				scores[i] = 2 // above every other score
-			}
-		}
-
+		v.raiseExact(scores, maphash.String(x.seed, query), listing)
 		for _, i := range v.best(scores, limit) {
 			if err := x.read(ctx, `WHERE m.place = ?`, []any{v.rows[i].place}, func(_ int64, m Memory, _ string) error {
 				if !listing {
@@ -86,16 +82,27 @@ func (x *Index) Search(
 	return found, err
 }
 
+// raiseExact gives the top score to the memories whose text has the query's hash, or to all in a listing.
+func (v view) raiseExact(scores []float64, hash uint64, listing bool) {
+	for i, r := range v.rows {
+		if r != nil && (listing || r.hash == hash) {
+			scores[i] = 2 // above every other score
+		}
+	}
+}
+
 func (x *Index) view(allowed func(key string) bool, now int64) view {
 	v := view{start: map[int64]int{}}
 	for key, n := range x.numbers {
 		if allowed(key) {
-			v.start[n], v.rows = len(v.rows), append(v.rows, x.scopes[n]...)
+			v.start[n] = len(v.rows)
+			v.rows = append(v.rows, x.scopes[n]...)
 		}
 	}
 
 	for i, r := range v.rows {
-		if r.dead || r.until != 0 && r.until <= now {
+		expired := r.until != 0 && r.until <= now
+		if r.dead || expired {
 			v.rows[i] = nil
 		}
 	}
@@ -107,7 +114,10 @@ func (x *Index) view(allowed func(key string) bool, now int64) view {
 func (v view) best(scores []float64, k int) (top []int) {
 	for i, score := range slices.Backward(scores) {
 		beats := func(j int) bool {
-			return score > scores[top[j]] || score == scores[top[j]] && v.rows[i].entry > v.rows[top[j]].entry
+			if score == scores[top[j]] {
+				return v.rows[i].entry > v.rows[top[j]].entry
+			}
+			return score > scores[top[j]]
 		}
 		if score > 0 && (len(top) < k || beats(k-1)) {
 			top = slices.Insert(top, sort.Search(len(top), beats), i)[:min(len(top)+1, k)]
@@ -155,13 +165,13 @@ func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte)
 
 // byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
 // scopes.
-func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64, error) {
-	scores := make([]float64, len(v.rows))
+func (x *Index) byWords(ctx context.Context, visible view, terms []string) ([]float64, error) {
+	scores := make([]float64, len(visible.rows))
 	live := 0.0
 	length := 0.0
 	low := int64(math.MaxInt64)
 	high := int64(0)
-	for _, r := range v.rows {
+	for _, r := range visible.rows {
 		if r != nil {
 			live++
 			length += float64(r.terms)
@@ -173,22 +183,24 @@ func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64,
 	var matches []int
 	for _, term := range terms {
 		var places string // one string is several times faster than a row for each
-		if err := x.db.QueryRowContext(ctx, `SELECT ifnull(group_concat(rowid), '') FROM words WHERE words MATCH ? AND rowid BETWEEN ? AND ?`,
-			`"`+term+`"`, low, high).Scan(&places); err != nil {
+		const query = `SELECT ifnull(group_concat(rowid), '') FROM words WHERE words MATCH ? AND rowid BETWEEN ? AND ?`
+		if err := x.db.QueryRowContext(ctx, query, `"`+term+`"`, low, high).Scan(&places); err != nil {
 			return nil, err
 		}
 
 		matches = matches[:0]
 		for p := range strings.SplitSeq(places, ",") {
 			place, err := strconv.ParseInt(p, 10, 64)
-			if start, ok := v.start[place>>32]; ok && err == nil && x.row(place) != nil && v.rows[start+int(place&(1<<32-1))] != nil {
-				matches = append(matches, start+int(place&(1<<32-1)))
+			start, ok := visible.start[place>>32]
+			position := start + int(place&(1<<32-1))
+			if ok && err == nil && x.row(place) != nil && visible.rows[position] != nil {
+				matches = append(matches, position)
 			}
 		}
 
 		rarity := math.Log(1 + (live-float64(len(matches))+0.5)/(float64(len(matches))+0.5))
 		for _, i := range matches {
-			scores[i] += rarity / (1 - lengthWeight + lengthWeight*float64(v.rows[i].terms)*live/length)
+			scores[i] += rarity / (1 - lengthWeight + lengthWeight*float64(visible.rows[i].terms)*live/length)
 		}
 	}
 
@@ -206,9 +218,10 @@ func (v view) withNeighbors(own []float64) []float64 {
 		for _, step := range []int{-1, 1} {
 			for j, distance := i+step, 0; j >= max(0, i-runPlaces) && j < min(len(own), i+runPlaces+1); j += step {
 				b := v.rows[j]
-				if b == nil || b.place>>32 != a.place>>32 || b.author != a.author || max(a.time-b.time, b.time-a.time) > runTime.Milliseconds() {
+				if b == nil || !inSameRun(a, b) {
 					continue
 				}
+
 				run[j] = max(run[j], own[i])
 				distance++
 				if distance <= 2 {
@@ -227,6 +240,13 @@ func (v view) withNeighbors(own []float64) []float64 {
 	return own
 }
 
+// inSameRun reports whether one author wrote two memories into one scope within runTime.
+func inSameRun(a, b *row) bool {
+	sameScope := a.place>>32 == b.place>>32
+	millisApart := max(a.time-b.time, b.time-a.time)
+	return sameScope && a.author == b.author && millisApart <= runTime.Milliseconds()
+}
+
 // Get returns the memory whose id begins with prefix, in the scopes that allowed accepts. It also returns memories that
 // are not live. The history has its versions, oldest first and itself included: at most [ResultsMax] before it, and as
 // many after it.
@@ -234,7 +254,8 @@ func (x *Index) Get(
 	ctx context.Context, allowed func(key string) bool, prefix string,
 ) (m Memory, history []Memory, err error) {
 	err = x.do(ctx, func(ctx context.Context) error {
-		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, []any{prefix, prefix + "\x7f"}, func(_ int64, other Memory, _ string) error {
+		bounds := []any{prefix, prefix + "\x7f"}
+		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, bounds, func(_ int64, other Memory, _ string) error {
 			if allowed(other.Key) {
 				m = other
 				history = append(history, other)
@@ -249,12 +270,14 @@ func (x *Index) Get(
 			return ErrNotFound
 		}
 		return x.read(ctx, `WHERE id IN (WITH RECURSIVE
-			older (id) AS (SELECT ?1 UNION SELECT o.id FROM older JOIN memories n USING (id) JOIN memories o ON o.id = n.memory ->> 'Replaces' AND o.replaced_by = n.id LIMIT ?2),
+			older (id) AS (SELECT ?1 UNION SELECT o.id FROM older JOIN memories n USING (id)
+				JOIN memories o ON o.id = n.memory ->> 'Replaces' AND o.replaced_by = n.id LIMIT ?2),
 			newer (id) AS (SELECT ?1 UNION SELECT replaced_by FROM newer JOIN memories USING (id) LIMIT ?2)
-			SELECT id FROM older UNION SELECT id FROM newer) ORDER BY m.place`, []any{m.ID, ResultsMax + 1}, func(_ int64, version Memory, _ string) error {
-			history = append(history, version)
-			return nil
-		})
+			SELECT id FROM older UNION SELECT id FROM newer) ORDER BY m.place`,
+			[]any{m.ID, ResultsMax + 1}, func(_ int64, version Memory, _ string) error {
+				history = append(history, version)
+				return nil
+			})
 	})
 	if err != nil {
 		return Memory{}, nil, err

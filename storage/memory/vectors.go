@@ -66,7 +66,8 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 		client = *e.Client
 	}
 
-	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // the texts go nowhere else
+	// A redirect must not send the texts anywhere else.
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	res, err := client.Do(req)
 	if err != nil {
 		return nil, err
@@ -74,7 +75,8 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 	defer res.Body.Close()
 
 	if res.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("the endpoint answered with status %d", res.StatusCode) // its body may quote a text, which no log may keep
+		// Its body may quote a text, which no log may keep.
+		return nil, fmt.Errorf("the endpoint answered with status %d", res.StatusCode)
 	}
 	return decodeVectors(io.LimitReader(res.Body, answerBytesMax), len(texts))
 }
@@ -95,7 +97,9 @@ func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 
 	vectors := make([][]byte, n)
 	for _, d := range answer.Data {
-		if d.Index < 0 || d.Index >= n || vectors[d.Index] != nil || len(d.Embedding) == 0 || len(d.Embedding) > dimensionsMax {
+		wrongIndex := d.Index < 0 || d.Index >= n || vectors[d.Index] != nil
+		wrongSize := len(d.Embedding) == 0 || len(d.Embedding) > dimensionsMax
+		if wrongIndex || wrongSize {
 			return nil, errAnswer
 		}
 		largest := float64(max(slices.Max(d.Embedding), -slices.Min(d.Embedding), math.SmallestNonzeroFloat32))
@@ -133,7 +137,8 @@ func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 		return vectors[0]
 	} else if ctx.Err() == nil {
 		x.retryAt.Store(time.Now().Add(queryPause).UnixMilli())
-		x.options.Log.Warn("memories are recalled by words alone for a while: check the embedding endpoint", "error", err)
+		x.options.Log.Warn("memories are recalled by words alone for a while: check the embedding endpoint",
+			"error", err)
 	}
 
 	return nil
@@ -167,47 +172,82 @@ func (x *Index) makeVectors(ctx context.Context) {
 
 // embedPending makes the vectors of some memories, and returns how many it tried. Those that fail go to the end of the
 // queue.
-func (x *Index) embedPending(ctx context.Context, size int) (n int, err error) {
-	var batch, owners []*row // owners has the row of each piece
-	var texts []string
-	var vectors [][]byte
-	err = x.do(ctx, func(ctx context.Context) (err error) {
-		for ; len(x.pending) > 0 && len(batch) < size && err == nil; x.pending = x.pending[1:] {
-			if r := x.pending[0]; !r.dead && r.signs == nil {
-				batch = append(batch, r)
-				err = x.read(ctx, `WHERE m.place = ?`, []any{r.place}, func(_ int64, m Memory, _ string) error {
-					for _, piece := range pieces(m.Text) {
-						owners = append(owners, r)
-						texts = append(texts, piece)
-					}
-					return nil
-				})
-			}
-		}
-		return err
-	})
-	if batch == nil {
+func (x *Index) embedPending(ctx context.Context, size int) (int, error) {
+	var batch embedBatch
+	err := x.do(ctx, func(ctx context.Context) error { return x.takePending(ctx, &batch, size) })
+	if batch.rows == nil {
 		return 0, err
-	} else if err == nil {
-		vectors, err = x.options.Embed.embed(ctx, batchTimeout, texts)
 	}
 
-	return len(batch), errors.Join(err, x.do(ctx, func(ctx context.Context) error {
-		gone := func(r *row) bool { return r.dead || x.row(r.place) != r } // forgotten meanwhile, or the file was read again
+	if err == nil {
+		batch.vectors, err = x.options.Embed.embed(ctx, batchTimeout, batch.texts)
+	}
+
+	storeErr := x.do(ctx, func(ctx context.Context) error {
 		if err != nil {
-			x.pending = append(x.pending, slices.DeleteFunc(slices.Clone(batch), gone)...)
+			retry := slices.DeleteFunc(slices.Clone(batch.rows), x.isGone)
+			x.pending = append(x.pending, retry...)
+		}
+		return x.transact(ctx, func(*Tx) error { return x.storeVectors(ctx, &batch) })
+	})
+	return len(batch.rows), errors.Join(err, storeErr)
+}
+
+// embedBatch is the memories of one request to the endpoint.
+type embedBatch struct {
+	rows []*row
+
+	// These have one element for each piece of a text.
+	owners  []*row
+	texts   []string
+	vectors [][]byte
+}
+
+// takePending moves memories that still need vectors from the queue to the batch, until that has size of them.
+func (x *Index) takePending(ctx context.Context, batch *embedBatch, size int) error {
+	for len(x.pending) > 0 && len(batch.rows) < size {
+		r := x.pending[0]
+		x.pending = x.pending[1:]
+		if r.dead || r.signs != nil {
+			continue
 		}
 
-		return x.transact(ctx, func(*Tx) (err error) {
-			for i, vector := range vectors {
-				if r := owners[i]; !gone(r) && err == nil {
-					r.signs = append(r.signs, signs(vector))
-					err = x.exec(ctx, `INSERT INTO vectors VALUES (?, ?, ?)`, r.place, x.options.Embed.Model, vector)
-				}
+		batch.rows = append(batch.rows, r)
+		err := x.read(ctx, `WHERE m.place = ?`, []any{r.place}, func(_ int64, m Memory, _ string) error {
+			for _, piece := range pieces(m.Text) {
+				batch.owners = append(batch.owners, r)
+				batch.texts = append(batch.texts, piece)
 			}
-			return err
+			return nil
 		})
-	}))
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (x *Index) storeVectors(ctx context.Context, batch *embedBatch) error {
+	for i, vector := range batch.vectors {
+		r := batch.owners[i]
+		if x.isGone(r) {
+			continue
+		}
+
+		r.signs = append(r.signs, signs(vector))
+		err := x.exec(ctx, `INSERT INTO vectors VALUES (?, ?, ?)`, r.place, x.options.Embed.Model, vector)
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// isGone reports whether a row's memory was forgotten meanwhile, or the file was read again.
+func (x *Index) isGone(r *row) bool {
+	return r.dead || x.row(r.place) != r
 }
 
 // loadVectors deletes the vectors if another model made them, and reads the signs of those that stay.
@@ -253,19 +293,21 @@ func (x *Index) byVector(ctx context.Context, v view, query []byte) ([]float64, 
 	places := []int64{}
 	at := map[int64]int{}
 	for _, i := range v.best(scores, rescored) {
-		places, at[v.rows[i].place] = append(places, v.rows[i].place), i
+		places = append(places, v.rows[i].place)
+		at[v.rows[i].place] = i
 	}
 
 	clear(scores)
 	list, _ := json.Marshal(places) // numbers cannot fail
 	var place int64
 	var vector []byte
-	return scores, x.query(ctx, `SELECT place, vector FROM vectors WHERE place IN (SELECT value FROM json_each(?))`, []any{string(list)}, []any{&place, &vector}, func() error {
-		if i, ok := at[place]; ok && len(vector) == len(query) {
-			scores[i] = max(scores[i], dot(query, vector)/math.Sqrt(max(1, dot(query, query)*dot(vector, vector))))
-		}
-		return nil
-	})
+	return scores, x.query(ctx, `SELECT place, vector FROM vectors WHERE place IN (SELECT value FROM json_each(?))`,
+		[]any{string(list)}, []any{&place, &vector}, func() error {
+			if i, ok := at[place]; ok && len(vector) == len(query) {
+				scores[i] = max(scores[i], dot(query, vector)/math.Sqrt(max(1, dot(query, query)*dot(vector, vector))))
+			}
+			return nil
+		})
 }
 
 func dot(a, b []byte) float64 {

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-const stopWords = " a an and any are as at be been by can could did do does for from had has have he her his how i if in is it its me my of on or our s she so" +
+const stopWords = " a an and any are as at be been by can could did do does for from had has have he her his how i " +
+	"if in is it its me my of on or our s she so" +
 	" that the their them they this to was we were what when where which who whom why will with would you your "
 
 // split returns the terms of a text. They have no ASCII but small letters and digits, so none can be syntax of FTS5.
@@ -43,14 +44,19 @@ func split(text string, indexing bool) (terms []string) {
 const (
 	separator = iota
 	spaced
-	unspaced // indexed alone and in pairs, because only a dictionary knows where a word ends; Korean joins particles to its words
+
+	// These are indexed alone and in pairs, because only a dictionary knows where a word ends.
+	// Korean joins particles to its words.
+	unspaced
 )
 
 func classOf(r rune) int {
 	switch {
 	case !unicode.IsLetter(r) && !unicode.IsDigit(r) && !unicode.IsMark(r):
 		return separator
-	case r > unicode.MaxLatin1 && (r == 'ー' || unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Hangul, unicode.Thai)):
+	case r == 'ー',
+		r > unicode.MaxLatin1 &&
+			unicode.In(r, unicode.Han, unicode.Hiragana, unicode.Katakana, unicode.Hangul, unicode.Thai):
 		return unspaced
 	}
 	return spaced
@@ -76,7 +82,13 @@ func appendWord(terms []string, word []rune) []string {
 	start := 0
 	terms = append(terms, whole)
 	for i := 1; i < len(word); i++ {
-		if unicode.IsUpper(word[i]) && (!unicode.IsUpper(word[i-1]) || i+2 < len(word) && unicode.IsLower(word[i+1])) {
+		if !unicode.IsUpper(word[i]) {
+			continue
+		}
+
+		// Among capitals, a part begins where lower case follows, as in "HTTPServer".
+		lowerFollows := i+2 < len(word) && unicode.IsLower(word[i+1])
+		if !unicode.IsUpper(word[i-1]) || lowerFollows {
 			terms = append(terms, strings.ToLower(string(word[start:i])))
 			start = i
 		}
@@ -88,7 +100,8 @@ func appendWord(terms []string, word []rune) []string {
 
 	// A first letter may as well belong to the word, so every form is kept.
 	for _, prefixes := range [][]string{{"و", "ف"}, {"لل", "ب", "ك", "ل"}, {"ال"}} {
-		if i := slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(whole, p) && len(whole)-len(p) >= len("ملف") }); i >= 0 {
+		removable := func(p string) bool { return strings.HasPrefix(whole, p) && len(whole)-len(p) >= len("ملف") }
+		if i := slices.IndexFunc(prefixes, removable); i >= 0 {
 			whole = whole[len(prefixes[i]):]
 			terms = append(terms, whole)
 		}

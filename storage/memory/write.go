@@ -43,7 +43,8 @@ func (x *Index) transact(ctx context.Context, f func(*Tx) error) error {
 	}
 	if err == nil && tx.stale { // only once, because it reads every memory
 		err = x.exec(ctx, `INSERT INTO words (words) VALUES ('delete-all');
-			INSERT INTO words (rowid, terms) SELECT m.place, terms FROM memories m JOIN texts USING (entry) WHERE NOT forgotten ORDER BY m.place`)
+			INSERT INTO words (rowid, terms)
+				SELECT m.place, terms FROM memories m JOIN texts USING (entry) WHERE NOT forgotten ORDER BY m.place`)
 	}
 	if err == nil {
 		err = x.exec(ctx, `COMMIT`)
@@ -70,12 +71,15 @@ func (tx *Tx) Add(m Memory) error {
 	m.ReplacedBy = ""
 	m.Hidden = false
 	m.Score = 0
-	text, terms := m.Text, m.terms()
+	text := m.Text
+	terms := m.terms()
 	place := tx.x.addRow(m, terms).place
 	m.Text = ""
 	fixed, err := json.Marshal(m)
 	err = errors.Join(err, tx.addText(place, text, terms), tx.x.exec(context.Background(),
-		`INSERT INTO memories (place, id, entry, memory, forgotten, missing) VALUES (?, ?, (SELECT max(entry) FROM texts), ?, ?, ?)`, place, m.ID, string(fixed), m.Forgotten, missing))
+		`INSERT INTO memories (place, id, entry, memory, forgotten, missing)
+			VALUES (?, ?, (SELECT max(entry) FROM texts), ?, ?, ?)`,
+		place, m.ID, string(fixed), m.Forgotten, missing))
 	if err != nil || m.Replaces == "" || missing.Valid {
 		return err
 	}
@@ -104,7 +108,8 @@ func (m *Memory) terms() string {
 }
 
 func (tx *Tx) addText(place int64, text, terms string) error {
-	err := tx.x.exec(context.Background(), `INSERT INTO texts VALUES (NULL, ?, CAST(? AS BLOB), CAST(? AS BLOB))`, place, text, terms)
+	err := tx.x.exec(context.Background(), `INSERT INTO texts VALUES (NULL, ?, CAST(? AS BLOB), CAST(? AS BLOB))`,
+		place, text, terms)
 	if err != nil || text == "" {
 		return err
 	}
@@ -131,39 +136,48 @@ const selectStaleKey = `SELECT EXISTS (SELECT 1 FROM (SELECT substr(term, 2) AS 
 
 // Forget erases the text, words and vectors of a memory. It ignores a memory that is unknown or already forgotten.
 func (tx *Tx) Forget(id string) error {
-	x, ctx := tx.x, context.Background()
+	index := tx.x
+	ctx := context.Background()
 	var place, entry int64
 	var terms string
-	err := x.db.QueryRowContext(ctx, `SELECT m.place, entry, terms FROM memories m JOIN texts USING (entry) WHERE id = ? AND NOT forgotten`, id).Scan(&place, &entry, &terms)
+	err := index.db.QueryRowContext(ctx,
+		`SELECT m.place, entry, terms FROM memories m JOIN texts USING (entry) WHERE id = ? AND NOT forgotten`,
+		id).Scan(&place, &entry, &terms)
 	if errors.Is(err, sql.ErrNoRows) { // it may still wait for its text
-		return errors.Join(x.exec(ctx, `UPDATE memories SET missing = NULL WHERE id = ?`, id), tx.replace(id))
+		return errors.Join(index.exec(ctx, `UPDATE memories SET missing = NULL WHERE id = ?`, id), tx.replace(id))
 	} else if err != nil {
 		return err
 	}
 
 	tx.erased = true
-	if err := errors.Join(tx.retire(`forgotten = 1 WHERE id = ?`, id),
-		x.exec(ctx, `INSERT INTO words (words, rowid, terms) VALUES ('delete', ?, ?)`, place, terms),
-		x.exec(ctx, `INSERT INTO words (words) VALUES ('flush')`),
-		x.exec(ctx, `UPDATE texts SET text = zeroblob(length(text)), terms = zeroblob(length(terms)) WHERE entry = ?`, entry),
-		x.exec(ctx, `UPDATE vectors SET vector = zeroblob(length(vector)) WHERE place = ?`, place)); err != nil || tx.stale {
+	err = errors.Join(
+		tx.retire(`forgotten = 1 WHERE id = ?`, id),
+		index.exec(ctx, `INSERT INTO words (words, rowid, terms) VALUES ('delete', ?, ?)`, place, terms),
+		index.exec(ctx, `INSERT INTO words (words) VALUES ('flush')`),
+		index.exec(ctx,
+			`UPDATE texts SET text = zeroblob(length(text)), terms = zeroblob(length(terms)) WHERE entry = ?`,
+			entry),
+		index.exec(ctx, `UPDATE vectors SET vector = zeroblob(length(vector)) WHERE place = ?`,
+			place))
+	if err != nil || tx.stale {
 		return err
 	}
 
-	return x.db.QueryRowContext(ctx, selectStaleKey, terms).Scan(&tx.stale)
+	return index.db.QueryRowContext(ctx, selectStaleKey, terms).Scan(&tx.stale)
 }
 
 // retire makes an update after which searches no longer find the memories that it changed.
 func (tx *Tx) retire(update string, args ...any) error {
 	var place int64
-	return tx.x.query(context.Background(), `UPDATE memories SET `+update+` RETURNING place`, args, []any{&place}, func() error {
-		r := tx.x.row(place)
-		if r == nil {
-			return errDamaged
-		}
-		r.dead = true
-		r.hash = 0
-		r.signs = nil
-		return nil
-	})
+	return tx.x.query(context.Background(), `UPDATE memories SET `+update+` RETURNING place`, args, []any{&place},
+		func() error {
+			r := tx.x.row(place)
+			if r == nil {
+				return errDamaged
+			}
+			r.dead = true
+			r.hash = 0
+			r.signs = nil
+			return nil
+		})
 }

@@ -72,7 +72,9 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 
 func (b *batch) entry(index int64) error {
 	raw, err := b.view.Ledger().Entry(index)
-	if err != nil || !slices.ContainsFunc([]string{`"` + string(action.MemoryFamily), action.TextErase, action.AgentRevoke}, func(s string) bool { return bytes.Contains(raw, []byte(s)) }) {
+	actions := []string{`"` + string(action.MemoryFamily), action.TextErase, action.AgentRevoke}
+	mentioned := func(s string) bool { return bytes.Contains(raw, []byte(s)) }
+	if err != nil || !slices.ContainsFunc(actions, mentioned) {
 		return err // decoding every entry would cost too much
 	}
 
@@ -96,13 +98,19 @@ func (b *batch) entry(index int64) error {
 }
 
 func (b *batch) add(e *fsm.Entry, m memory.Memory) error {
-	m.ID, m.Index, m.Time = fmt.Sprintf("%x", e.Envelope.Digest()), e.Index, e.ClockMillis()
+	m.ID = fmt.Sprintf("%x", e.Envelope.Digest())
+	m.Index = e.Index
+	m.Time = e.ClockMillis()
 	rec, text, err := b.record(m.ID, m.Index, entriesAtATime)
 	if err != nil {
 		return err
 	}
 
-	m.Owner, m.Author, m.Text, m.Forgotten, m.Key = rec.Owner, rec.Author, text, rec.Forgotten != 0, keyOf(m.Scope, rec.Owner)
+	m.Owner = rec.Owner
+	m.Author = rec.Author
+	m.Text = text
+	m.Forgotten = rec.Forgotten != 0
+	m.Key = keyOf(m.Scope, rec.Owner)
 	if r := e.Outcome.Ruling; r != nil {
 		m.Approver = r.Approver
 	}

@@ -31,7 +31,8 @@ func keyOf(scope, owner string) string {
 func allows(a *fsm.Agent, scopes []string) func(key string) bool {
 	return func(key string) bool {
 		scope, _, _ := strings.Cut(key, " ")
-		asked := len(scopes) == 0 || slices.Contains(scopes, scope) || form.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
+		inAllTeams := form.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
+		asked := len(scopes) == 0 || slices.Contains(scopes, scope) || inAllTeams
 		return asked && (a == nil || key == keyOf(scope, a.Payer()))
 	}
 }

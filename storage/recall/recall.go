@@ -33,7 +33,8 @@ const (
 )
 
 // ErrNoVoter is the error of a read on a node that has no texts.
-var ErrNoVoter = errors.New("only voters keep memories, and this node is not one: ask a voter; `bizra peers` lists them")
+var ErrNoVoter = errors.New(
+	"only voters keep memories, and this node is not one: ask a voter; `bizra peers` lists them")
 
 // Ledger is a node's state.
 type Ledger interface {
@@ -121,7 +122,9 @@ func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key str
 		}
 		has, more, err := f.step(ctx)
 		maps.DeleteFunc(f.awaited, func(_ string, a awaited) bool { return time.Now().After(a.until) })
-		wait := allowed != nil && slices.ContainsFunc(slices.Collect(maps.Values(f.awaited)), func(a awaited) bool { return allowed(a.key) })
+		wait := allowed != nil && slices.ContainsFunc(slices.Collect(maps.Values(f.awaited)), func(a awaited) bool {
+			return allowed(a.key)
+		})
 		x := f.index
 		<-f.turn
 		if wait && patience.IsZero() {
@@ -132,7 +135,7 @@ func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key str
 		readsOn := more && (size == 0 || has < size)
 		switch {
 		case errors.Is(err, memory.ErrRestarted), err == nil && readsOn:
-		case err != nil || has >= size && (!wait || time.Now().After(patience)):
+		case err != nil, has >= size && (!wait || time.Now().After(patience)):
 			return x, err
 		default:
 			_ = periodic.Sleep(ctx, textPoll)
@@ -148,15 +151,15 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 		return 0, false, ErrNoVoter
 	}
 
-	v, err := f.ledger.View()
+	view, err := f.ledger.View()
 	if err != nil {
 		return 0, false, err
 	}
-	defer func() { err = errors.Join(err, v.Close()) }()
+	defer func() { err = errors.Join(err, view.Close()) }()
 
-	size, err := v.Ledger().Size()
+	size, err := view.Ledger().Size()
 	if err == nil {
-		err = f.open(ctx, v, size)
+		err = f.open(ctx, view, size)
 	}
 	if err != nil || f.index == nil {
 		return size, false, err
@@ -170,11 +173,12 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	first := max(from, f.first)
 	to = max(from, min(size, first+entriesAtATime)) // after a crash, the state may be behind the index
 	f.arrived = min(f.arrived, texts.TextsArrived())
-	if to == from && f.arrived == math.MaxInt64 || from > size {
+	upToDate := to == from && f.arrived == math.MaxInt64
+	if upToDate || from > size {
 		return min(to, size), false, nil
 	}
 	if err := f.index.Update(ctx, from, to, func(tx *memory.Tx) error {
-		return (&batch{Follower: f, view: v, tx: tx, source: texts}).apply(first, to)
+		return (&batch{Follower: f, view: view, tx: tx, source: texts}).apply(first, to)
 	}); err != nil {
 		return 0, false, fmt.Errorf("add entries from %d on: %w", first, err)
 	}

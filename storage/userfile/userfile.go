@@ -47,7 +47,9 @@ func ReadAll(in io.Reader, path string, bytesMax int64, what string) ([]byte, er
 
 // ReadDocument reads and checks a federation document.
 func ReadDocument(path string) (*federation.Document, error) {
-	text, err := Read(path, federation.DocumentBytesMax, Document, "`bizra federation new` creates a federation document with the name federation.json, and `bizra federation show --json` prints that of a node")
+	text, err := Read(path, federation.DocumentBytesMax, Document,
+		"`bizra federation new` creates a federation document with the name federation.json, "+
+			"and `bizra federation show --json` prints that of a node")
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +74,9 @@ func SaveKey(key *pci.PrivateKey, path string) error {
 	err := key.Save(path)
 	switch {
 	case errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("%s exists already: choose another name, or move the file away if you do not need it any more", path)
+		return fmt.Errorf(
+			"%s exists already: choose another name, or move the file away if you do not need it any more",
+			path)
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("the folder of %s does not exist: create it first (%w)", path, err)
 	}

@@ -87,7 +87,7 @@ func (d drawing) Y(y float64) float64 { return 100 - percent(y, d.Min, d.Max) }
 
 // Path returns the line. Of each column it keeps the first, the last and the extreme points, so no peak is lost.
 func (d drawing) Path() string {
-	var b strings.Builder
+	var path strings.Builder
 	column := func(p Point) int { return int(d.X(p.X) * columns / 100) }
 	for rest := d.Points; len(rest) > 0; {
 		n := 0
@@ -103,19 +103,20 @@ func (d drawing) Path() string {
 
 		for _, i := range slices.Compact([]int{0, min(low, high), max(low, high), n - 1}) {
 			form := "L%.4g %.3g"
-			if b.Len() == 0 {
+			if path.Len() == 0 {
 				form = "M%.4g %.3g"
 			} else if d.Steps {
 				form = "H%.4gV%.3g"
 			}
-			fmt.Fprintf(&b, form, d.X(rest[i].X), d.Y(rest[i].Y))
+			fmt.Fprintf(&path, form, d.X(rest[i].X), d.Y(rest[i].Y))
 		}
 
 		rest = rest[n:]
 	}
 
-	if len(d.Points) == 1 || d.Steps && len(d.Points) > 0 {
-		b.WriteString("H100")
+	endsInStep := d.Steps && len(d.Points) > 0
+	if len(d.Points) == 1 || endsInStep {
+		path.WriteString("H100")
 	}
-	return b.String()
+	return path.String()
 }

@@ -27,7 +27,8 @@ type catalog interface {
 	// children returns the tables of a namespace, or the namespaces if there is none.
 	children(ctx context.Context, namespace ...string) ([]ice.Identifier, error)
 	// prepare makes a table ready for commits, and creates it if it is missing.
-	prepare(ctx context.Context, id ice.Identifier, schema *iceberg.Schema, spec *iceberg.PartitionSpec, properties iceberg.Properties) error
+	prepare(ctx context.Context, id ice.Identifier, schema *iceberg.Schema, spec *iceberg.PartitionSpec,
+		properties iceberg.Properties) error
 }
 
 // noRetry hides ice.ErrCommitFailed from the library, which would add the same rows again on top of the other writer's.
@@ -163,7 +164,9 @@ func plainKeys(d *json.Decoder, anyCase bool) error {
 		if first == json.Delim('{') {
 			token, _ := d.Token() // the next call repeats an error
 			key, _ = token.(string)
-			if seen[key] || !anyCase && strings.ContainsFunc(key, func(r rune) bool { return r > 'z' || unicode.IsUpper(r) }) {
+			notLower := func(r rune) bool { return r > 'z' || unicode.IsUpper(r) }
+			wrongCase := !anyCase && strings.ContainsFunc(key, notLower)
+			if seen[key] || wrongCase {
 				return misleading("its metadata has the key %.100q twice, or in the wrong case", key)
 			}
 			seen[key] = true
@@ -186,7 +189,9 @@ func (t *Table) Found(ctx context.Context, moved bool) (err error) {
 	if !ours {
 		return nil
 	} else if !moved && t.ice.Location() != t.Location() {
-		return fmt.Errorf("it was made in %q, and engines read the files there. If yours is told that the table has moved, add --moved", t.ice.Location())
+		return fmt.Errorf("it was made in %q, and engines read the files there. "+
+			"If yours is told that the table has moved, add --moved",
+			t.ice.Location())
 	}
 
 	id := t.ice.Identifier()
@@ -199,13 +204,16 @@ func (t *Table) Found(ctx context.Context, moved bool) (err error) {
 		hint, err := f.read(ctx, id, f.dir(id)+"/metadata/version-hint.text")
 		newest, _, listErr := f.newest(ctx, id)
 		n, _ := strconv.Atoi(string(hint))
-		if string(hint) == strconv.Itoa(n) && n >= loaded && n <= newest && n > newest-versionsKept { // an export may have committed since t was loaded
+
+		// An export may have committed since t was loaded.
+		if string(hint) == strconv.Itoa(n) && n >= loaded && n <= newest && n > newest-versionsKept {
 			return nil
 		}
 
 		// An export writes the hint just after its commit.
 		if n < 1 || n >= loaded || tries == hintTries || periodic.Sleep(ctx, hintPause) != nil {
-			return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, %d. An export was killed, "+
+			return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, "+
+				"%d. An export was killed, "+
 				"or somebody changed the file: export, and verify again", hint, newest), err, listErr)
 		}
 	}
@@ -223,8 +231,11 @@ func (f files) prepare(
 	spec *iceberg.PartitionSpec,
 	properties iceberg.Properties,
 ) error {
-	if u, err := url.Parse(f.dir(id)); err != nil || u.JoinPath().String() != f.dir(id) || strings.ContainsAny(f.dir(id), "#?") {
-		return fmt.Errorf("the Iceberg library takes %q for a URL, and would write elsewhere: choose a path in ASCII without spaces, #, ? or %%, or make a link with such a path", f.dir(id))
+	folder := f.dir(id)
+	if u, err := url.Parse(folder); err != nil || u.JoinPath().String() != folder || strings.ContainsAny(folder, "#?") {
+		return fmt.Errorf("the Iceberg library takes %q for a URL, and would write elsewhere: "+
+			"choose a path in ASCII without spaces, #, ? or %%, or make a link with such a path",
+			f.dir(id))
 	}
 	if strings.HasPrefix(f.root, "s3://") {
 		probe := func() error { return f.store(ctx).publish(ctx, f.root+"/.conditional-put", []byte("probe"), false) }
@@ -233,7 +244,8 @@ func (f files) prepare(
 			err = probe()
 		}
 		if err == nil {
-			return errors.New("the S3 server ignores If-None-Match, so two writers could both commit: use a server with conditional writes, or a REST catalog")
+			return errors.New("the S3 server ignores If-None-Match, so two writers could both commit: " +
+				"use a server with conditional writes, or a REST catalog")
 		} else if !errors.Is(err, fs.ErrExist) {
 			return err
 		}
@@ -247,7 +259,9 @@ func (f files) prepare(
 			_, err = f.publish(ctx, id, 1, metadata)
 		}
 	} else if err == nil && t.Location() != f.dir(id) {
-		err = fmt.Errorf("the table was made in %s, and Iceberg's paths are absolute: write to it there, or start a new lake", t.Location())
+		err = fmt.Errorf(
+			"the table was made in %s, and Iceberg's paths are absolute: write to it there, or start a new lake",
+			t.Location())
 	}
 
 	if err == nil || errors.Is(err, ErrConflict) {

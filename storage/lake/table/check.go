@@ -24,12 +24,14 @@ import (
 const (
 	dayMicros = 86_400_000_000
 	// avroFields has the names and IDs of the fields of manifests and their lists, from Iceberg's specification.
-	avroFields = `status=0 snapshot_id=1 data_file=2 sequence_number=3 file_sequence_number=4 file_path=100 file_format=101 partition=102
-		record_count=103 file_size_in_bytes=104 column_sizes=108 value_counts=109 null_value_counts=110 distinct_counts=111 key=117 value=118 key=119 value=120
-		key=121 value=122 key=123 value=124 lower_bounds=125 key=126 value=127 upper_bounds=128 key=129 value=130 key_metadata=131 split_offsets=132 content=134
-		equality_ids=135 nan_value_counts=137 key=138 value=139 sort_order_id=140 referenced_data_file=143 manifest_path=500 manifest_length=501
-		partition_spec_id=502 added_snapshot_id=503 added_files_count=504 existing_files_count=505 deleted_files_count=506 partitions=507
-		contains_null=509 lower_bound=510 upper_bound=511 added_rows_count=512 existing_rows_count=513 deleted_rows_count=514
+	avroFields = `status=0 snapshot_id=1 data_file=2 sequence_number=3 file_sequence_number=4 file_path=100
+		file_format=101 partition=102 record_count=103 file_size_in_bytes=104 column_sizes=108 value_counts=109
+		null_value_counts=110 distinct_counts=111 key=117 value=118 key=119 value=120 key=121 value=122 key=123
+		value=124 lower_bounds=125 key=126 value=127 upper_bounds=128 key=129 value=130 key_metadata=131
+		split_offsets=132 content=134 equality_ids=135 nan_value_counts=137 key=138 value=139 sort_order_id=140
+		referenced_data_file=143 manifest_path=500 manifest_length=501 partition_spec_id=502 added_snapshot_id=503
+		added_files_count=504 existing_files_count=505 deleted_files_count=506 partitions=507 contains_null=509
+		lower_bound=510 upper_bound=511 added_rows_count=512 existing_rows_count=513 deleted_rows_count=514
 		sequence_number=515 min_sequence_number=516 content=517 contains_nan=518 key_metadata=519`
 )
 
@@ -45,8 +47,9 @@ func (t *Table) Check(ctx context.Context) (err error) {
 
 	m := t.ice.Metadata()
 	spec := t.ice.Spec()
-	if m.Version() != 2 || len(m.Schemas()) != 1 || len(m.PartitionSpecs()) != 1 || spec.NumFields() != 1 ||
-		spec.Field(0).Transform.String() != "day" || spec.Field(0).SourceID() != t.ice.Schema().Field(t.clock).ID {
+	plain := m.Version() == 2 && len(m.Schemas()) == 1 && len(m.PartitionSpecs()) == 1 && spec.NumFields() == 1
+	byDay := plain && spec.Field(0).Transform.String() == "day"
+	if !byDay || spec.Field(0).SourceID() != t.ice.Schema().Field(t.clock).ID {
 		return misleading("its format, schema or partitioning was changed")
 	}
 
@@ -81,11 +84,13 @@ func (t *Table) checkAvro(store iceio.IO, name string) error {
 	defer r.Close()
 
 	var schema any
-	text, spec := r.Metadata()["avro.schema"], t.ice.Spec()
+	text := r.Metadata()["avro.schema"]
+	spec := t.ice.Spec()
 	if err := json.Unmarshal(text, &schema); err != nil {
 		return err
 	}
-	if !standard(schema, append(strings.Fields(avroFields), fmt.Sprint(spec.Field(0).Name, "=", spec.Field(0).FieldID))) {
+	partitionField := fmt.Sprint(spec.Field(0).Name, "=", spec.Field(0).FieldID)
+	if !standard(schema, append(strings.Fields(avroFields), partitionField)) {
 		return misleading("the fields of %q are not Iceberg's", name)
 	}
 	return plainKeys(json.NewDecoder(bytes.NewReader(bytes.ToLower(text))), false)
@@ -97,7 +102,8 @@ func standard(part any, known []string) bool {
 	if object, ok := part.(map[string]any); ok {
 		inner, _ = object["fields"].([]any)
 		for _, f := range inner {
-			if field, _ := f.(map[string]any); !slices.Contains(known, fmt.Sprint(field["name"], "=", field["field-id"])) {
+			field, _ := f.(map[string]any)
+			if !slices.Contains(known, fmt.Sprint(field["name"], "=", field["field-id"])) {
 				return false
 			}
 		}
@@ -119,23 +125,24 @@ func openWhole(store iceio.IO, name string, length int64) (iceio.File, error) {
 	return f, nil
 }
 
-func (t *Table) checkManifest(ctx context.Context, store iceio.IO, m iceberg.ManifestFile) error {
-	in, err := openWhole(store, m.FilePath(), m.Length())
+func (t *Table) checkManifest(ctx context.Context, store iceio.IO, manifest iceberg.ManifestFile) error {
+	in, err := openWhole(store, manifest.FilePath(), manifest.Length())
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(in.Close(), t.checkAvro(store, m.FilePath())); err != nil {
+	if err := errors.Join(in.Close(), t.checkAvro(store, manifest.FilePath())); err != nil {
 		return err
 	}
 
-	rows, spec := m.AddedRows()+m.ExistingRows(), t.ice.Spec()
-	for entry, err := range m.Entries(store, true) {
+	rows := manifest.AddedRows() + manifest.ExistingRows()
+	spec := t.ice.Spec()
+	for entry, err := range manifest.Entries(store, true) {
 		if err != nil {
 			return err
 		}
 
 		f := entry.DataFile()
-		if m.ManifestContent() != iceberg.ManifestContentData || f.ContentType() != iceberg.EntryContentData {
+		if manifest.ManifestContent() != iceberg.ManifestContentData || f.ContentType() != iceberg.EntryContentData {
 			return misleading("it has the delete file %q", f.FilePath())
 		}
 
@@ -144,26 +151,29 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, m iceberg.Man
 			return err
 		}
 
-		day, stated := number(times.low)/dayMicros, f.Partition()[spec.Field(0).FieldID]
+		day := number(times.low) / dayMicros
+		stated := f.Partition()[spec.Field(0).FieldID]
 		outside := func(s iceberg.FieldSummary) bool {
-			low, high := *cmp.Or(s.LowerBound, new([]byte)), *cmp.Or(s.UpperBound, new([]byte))
+			low := *cmp.Or(s.LowerBound, new([]byte))
+			high := *cmp.Or(s.UpperBound, new([]byte))
 			return len(low) != 4 || len(high) != 4 || day < number(low) || day > number(high)
 		}
-		if day != number(times.high)/dayMicros || fmt.Sprintf("%d", stated) != fmt.Sprint(day) || slices.ContainsFunc(m.Partitions(), outside) {
+		wrongDay := day != number(times.high)/dayMicros || fmt.Sprintf("%d", stated) != fmt.Sprint(day)
+		if wrongDay || slices.ContainsFunc(manifest.Partitions(), outside) {
 			return misleading("the partition of %q is false", f.FilePath())
 		}
 		rows -= f.Count()
 	}
 
 	if rows != 0 {
-		return misleading("the number of rows in %q is false", m.FilePath())
+		return misleading("the number of rows in %q is false", manifest.FilePath())
 	}
 	return nil
 }
 
 // checkFile compares a data file with its manifest's entry and its own footer. It returns the span of its times.
-func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFile) (times span, err error) {
-	in, err := openWhole(store, f.FilePath(), f.FileSizeBytes())
+func (t *Table) checkFile(ctx context.Context, store iceio.IO, dataFile iceberg.DataFile) (times span, err error) {
+	in, err := openWhole(store, dataFile.FilePath(), dataFile.FileSizeBytes())
 	if err != nil {
 		return times, err
 	}
@@ -176,29 +186,22 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFil
 
 	footer := parquet.MetaData()
 	fields := t.ice.Schema().Fields()
-	offsets := f.SplitOffsets()
-	fits := footer.Schema.NumColumns() == len(fields) && footer.Schema.Root().NumFields() == len(fields)
-	for c := 0; c < len(fields) && fits; c++ {
-		fits = int(footer.Schema.Root().Field(c).FieldID()) == fields[c].ID
-	}
-
-	if !fits || !slices.IsSorted(offsets) || len(offsets) > 0 && offsets[0] != int64(len("PAR1")) {
-		return times, misleading("the columns or the offsets of %q are not those of the table", f.FilePath())
+	if !layoutFits(footer, fields, dataFile.SplitOffsets()) {
+		return times, misleading("the columns or the offsets of %q are not those of the table", dataFile.FilePath())
 	}
 
 	whole := make([]span, len(fields))
 	group := make([]span, len(fields))
 	groups := 0
-	for batch, err := range t.read(ctx, []ice.FileScanTask{{File: f}}) {
+	fits := true
+	for batch, err := range t.read(ctx, []ice.FileScanTask{{File: dataFile}}) {
 		if err != nil {
 			return times, err
 		}
 
 		for i := range int(batch.NumRows()) {
-			for c, column := range batch.Columns() {
-				group[c].add(column, i)
-				whole[c].add(column, i)
-			}
+			addRow(group, batch, i)
+			addRow(whole, batch, i)
 			if groups < len(footer.RowGroups) && group[0].count == footer.RowGroups[groups].NumRows {
 				fits = fits && groupFits(footer, groups, group)
 				groups++
@@ -209,19 +212,56 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, f iceberg.DataFil
 		batch.Release()
 	}
 
-	if n := whole[0].count; !fits || groups != len(footer.RowGroups) || group[0].count != 0 || n == 0 || n != footer.NumRows || n != f.Count() {
-		return times, misleading("the number of rows or the statistics in %q are false", f.FilePath())
+	n := whole[0].count
+	wrongGroups := groups != len(footer.RowGroups) || group[0].count != 0
+	wrongRows := n == 0 || n != footer.NumRows || n != dataFile.Count()
+	if !fits || wrongGroups || wrongRows {
+		return times, misleading("the number of rows or the statistics in %q are false", dataFile.FilePath())
 	}
 
-	for c, s := range whole {
-		id := fields[c].ID
-		is := func(counts map[int]int64, want int64) bool { n, ok := counts[id]; return !ok || n == want }
-		if !s.within(f.LowerBoundValues()[id], f.UpperBoundValues()[id]) || !is(f.ValueCounts(), s.count) || !is(f.NullValueCounts(), s.nulls) || !is(f.NaNValueCounts(), 0) {
-			return times, misleading("the statistics of the column %s for %q are false", fields[c].Name, f.FilePath())
-		}
+	if err := checkColumnStatistics(dataFile, fields, whole); err != nil {
+		return times, err
 	}
 
 	return whole[t.clock], nil
+}
+
+// addRow adds the values in row i of a batch to the spans of their columns.
+func addRow(spans []span, batch arrow.RecordBatch, i int) {
+	for c, column := range batch.Columns() {
+		spans[c].add(column, i)
+	}
+}
+
+// layoutFits reports whether a file has the table's columns in their order, and sorted offsets from its start.
+func layoutFits(footer *metadata.FileMetaData, fields []iceberg.NestedField, offsets []int64) bool {
+	fits := footer.Schema.NumColumns() == len(fields) && footer.Schema.Root().NumFields() == len(fields)
+	for c := 0; c < len(fields) && fits; c++ {
+		fits = int(footer.Schema.Root().Field(c).FieldID()) == fields[c].ID
+	}
+
+	wrongStart := len(offsets) > 0 && offsets[0] != int64(len("PAR1"))
+	return fits && slices.IsSorted(offsets) && !wrongStart
+}
+
+// checkColumnStatistics compares what the manifest says about a file's columns with the values that were read.
+func checkColumnStatistics(dataFile iceberg.DataFile, fields []iceberg.NestedField, columns []span) error {
+	for c, s := range columns {
+		id := fields[c].ID
+		agrees := func(counts map[int]int64, want int64) bool {
+			n, stated := counts[id]
+			return !stated || n == want
+		}
+
+		boundsFit := s.within(dataFile.LowerBoundValues()[id], dataFile.UpperBoundValues()[id])
+		countsFit := agrees(dataFile.ValueCounts(), s.count) && agrees(dataFile.NullValueCounts(), s.nulls)
+		if !boundsFit || !countsFit || !agrees(dataFile.NaNValueCounts(), 0) {
+			return misleading("the statistics of the column %s for %q are false",
+				fields[c].Name, dataFile.FilePath())
+		}
+	}
+
+	return nil
 }
 
 // groupFits reports whether the statistics of a row group are true. Those of a list describe its elements, and are left
@@ -232,8 +272,14 @@ func groupFits(footer *metadata.FileMetaData, group int, columns []span) bool {
 		if len(chunks) != len(columns) || chunks[c].MetaData == nil || chunks[c].MetaData.BloomFilterOffset != nil {
 			return false
 		}
-		if says := chunks[c].MetaData.Statistics; says != nil && s.kind != arrow.LIST && (chunks[c].MetaData.NumValues != s.count ||
-			!s.within(says.Min, says.Max) || !s.within(says.MinValue, says.MaxValue) || says.NullCount != nil && *says.NullCount != s.nulls) {
+		says := chunks[c].MetaData.Statistics
+		if says == nil || s.kind == arrow.LIST {
+			continue
+		}
+
+		wrongNulls := says.NullCount != nil && *says.NullCount != s.nulls
+		wrongCounts := chunks[c].MetaData.NumValues != s.count || wrongNulls
+		if wrongCounts || !s.within(says.Min, says.Max) || !s.within(says.MinValue, says.MaxValue) {
 			return false
 		}
 	}
@@ -286,7 +332,8 @@ func (s *span) compare(a, b []byte) int {
 	case arrow.STRING:
 		return bytes.Compare(a, b)
 	case arrow.FLOAT64:
-		return cmp.Compare(math.Float64frombits(binary.LittleEndian.Uint64(a)), math.Float64frombits(binary.LittleEndian.Uint64(b)))
+		return cmp.Compare(math.Float64frombits(binary.LittleEndian.Uint64(a)),
+			math.Float64frombits(binary.LittleEndian.Uint64(b)))
 	default:
 		return cmp.Compare(number(a), number(b))
 	}
@@ -296,11 +343,13 @@ func (s *span) compare(a, b []byte) int {
 // be exact, because engines answer min and max with them.
 func (s *span) within(low, high []byte) bool {
 	fits := func(bound, value []byte, outward int) bool {
-		if bound == nil || value == nil || s.kind != arrow.STRING && len(bound) != len(value) {
+		wrongWidth := s.kind != arrow.STRING && len(bound) != len(value)
+		if bound == nil || value == nil || wrongWidth {
 			return bound == nil
 		}
 		order := s.compare(bound, value)
-		return order == 0 || order == outward && s.kind == arrow.STRING
+		looseStringBound := order == outward && s.kind == arrow.STRING
+		return order == 0 || looseStringBound
 	}
 	return fits(low, s.low, -1) && fits(high, s.high, 1)
 }

@@ -52,17 +52,20 @@ func Open(ctx context.Context, location string, options map[string]string) (_ *L
 	l := &Lake{}
 	properties := iceberg.Properties{}
 	if endpoint := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL")); endpoint != "" {
-		properties[iceio.S3EndpointURL] = endpoint // the library then puts the bucket into the path, as most servers need
+		// The library then puts the bucket into the path, as most servers need.
+		properties[iceio.S3EndpointURL] = endpoint
 	}
 
 	for key, value := range options {
 		properties[key] = value
 		if secretOption.MatchString(key) {
-			l.secrets = append(l.secrets, value, value[strings.LastIndexAny(value, ": ")+1:]) // as in "ID:SECRET" and "Bearer SECRET"
+			// The last part is a secret by itself, as in "ID:SECRET" and "Bearer SECRET".
+			l.secrets = append(l.secrets, value, value[strings.LastIndexAny(value, ": ")+1:])
 		}
 	}
 
-	if properties[iceio.S3EndpointURL] != "" && cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), os.Getenv("AWS_PROFILE")) == "" {
+	regionOrProfile := cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), os.Getenv("AWS_PROFILE"))
+	if properties[iceio.S3EndpointURL] != "" && regionOrProfile == "" {
 		properties[iceio.S3ClientRegion] = properties.Get(iceio.S3ClientRegion, "us-east-1")
 	}
 	defer l.explain(&err, "open the lake")
@@ -82,11 +85,14 @@ func openCatalog(ctx context.Context, location string, properties iceberg.Proper
 	}
 
 	u, err := url.Parse(location)
-	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || !slices.Contains([]string{"s3", "http", "https"}, u.Scheme) {
-		return nil, errors.New("name a folder, s3://BUCKET/PREFIX or the http(s) address of a REST catalog, and pass secrets as options")
+	plainURL := err == nil && u.Host != "" && u.User == nil && u.RawQuery == ""
+	if !plainURL || !slices.Contains([]string{"s3", "http", "https"}, u.Scheme) {
+		return nil, errors.New(
+			"name a folder, s3://BUCKET/PREFIX or the http(s) address of a REST catalog, and pass secrets as options")
 	}
 	if u.Scheme != "s3" {
-		properties["uri"], properties["type"] = location, "rest"
+		properties["uri"] = location
+		properties["type"] = "rest"
 		c, err := icecatalog.Load(ctx, "lake", properties)
 		return server{c}, err
 	}
@@ -167,7 +173,8 @@ func (l *Lake) Create(
 	}
 
 	for _, f := range schema.Fields() {
-		if f.Type.ID() == arrow.STRING { // the library's bounds leave out row groups with long strings, so an engine would miss rows
+		// The library's bounds leave out row groups with long strings, so an engine would miss rows.
+		if f.Type.ID() == arrow.STRING {
 			all[ice.MetricsModeColumnConfPrefix+"."+f.Name] = "counts"
 		}
 	}

@@ -139,7 +139,10 @@ func (b bucket) publish(ctx context.Context, name string, content []byte, replac
 	// gcerrors.Code will not do: it takes each error with "301" in its text, as in a request's ID, for a missing
 	// bucket.
 	var answer interface{ HTTPStatusCode() int }
-	if errors.As(err, &answer) && (answer.HTTPStatusCode() == http.StatusPreconditionFailed || answer.HTTPStatusCode() == http.StatusConflict) {
+	if !errors.As(err, &answer) {
+		return err
+	}
+	if status := answer.HTTPStatusCode(); status == http.StatusPreconditionFailed || status == http.StatusConflict {
 		return fs.ErrExist
 	}
 	return err
@@ -149,7 +152,9 @@ func (b bucket) publish(ctx context.Context, name string, content []byte, replac
 // otherwise make us read, write or remove any file.
 type confined struct {
 	store
-	from, to string // where the table was made, and where it is; a copy names the original's files, and those prove nothing about it
+
+	// Where the table was made, and where it is; a copy names the original's files, and those prove nothing about it.
+	from, to string
 }
 
 // within calls use with the path of a file of the table.

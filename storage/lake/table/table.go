@@ -57,7 +57,9 @@ func (t *Table) Append(
 ) (err error) {
 	defer t.lake.explain(&err, "append to "+t.Location())
 	return t.commit(ctx, batches, func(tx *ice.Transaction, written []iceberg.DataFile) error {
-		return cmp.Or(tx.AddDataFiles(ctx, written, nil, ice.WithoutDuplicateCheck(), ice.WithoutAutoNameMapping()), tx.SetProperties(properties))
+		addErr := tx.AddDataFiles(ctx, written, nil, ice.WithoutDuplicateCheck(), ice.WithoutAutoNameMapping())
+		setErr := tx.SetProperties(properties)
+		return cmp.Or(addErr, setErr)
 	})
 }
 
@@ -85,7 +87,10 @@ func (t *Table) commit(
 	}
 
 	next, err := tx.Commit(ctx)
-	if next == nil || err != nil && !errors.Is(err, fs.ErrNotExist) { // after a commit, the library removes some expired files twice
+
+	// After a commit, the library removes some expired files twice.
+	failed := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if next == nil || failed {
 		return err
 	}
 
@@ -112,7 +117,9 @@ func (t *Table) write(ctx context.Context, batches stream) (written []iceberg.Da
 				batch, day, ok = next()
 			}
 		}
-		for f, err := range ice.WriteRecords(ctx, t.ice, batch.Schema(), oneDay, ice.WithClusteredWrite(), ice.WithRecordBatchBufferSize(1)) {
+		dataFiles := ice.WriteRecords(ctx, t.ice, batch.Schema(), oneDay,
+			ice.WithClusteredWrite(), ice.WithRecordBatchBufferSize(1))
+		for f, err := range dataFiles {
 			if err != nil {
 				return written, err
 			}
@@ -184,7 +191,8 @@ func (t *Table) plan(ctx context.Context) ([]ice.FileScanTask, error) {
 			if err != nil {
 				return nil, err
 			}
-			if entry.DataFile().Count() <= 0 || !m.HasAddedFiles() && !m.HasExistingFiles() {
+			claimsEmpty := !m.HasAddedFiles() && !m.HasExistingFiles()
+			if entry.DataFile().Count() <= 0 || claimsEmpty {
 				return nil, fmt.Errorf("the statistics in %s hide the file %s",
 					m.FilePath(), entry.DataFile().FilePath())
 			}
@@ -244,7 +252,8 @@ func (t *Table) compact(ctx context.Context) error {
 	day := func(task ice.FileScanTask) string { return fmt.Sprint(task.File.Partition()) }
 	small := map[string]int{}
 	tasks = slices.DeleteFunc(tasks, func(task ice.FileScanTask) bool {
-		return task.File.FileSizeBytes() >= smallFile || len(task.DeleteFiles)+len(task.EqualityDeleteFiles)+len(task.DeletionVectorFiles) > 0
+		deletes := len(task.DeleteFiles) + len(task.EqualityDeleteFiles) + len(task.DeletionVectorFiles)
+		return task.File.FileSizeBytes() >= smallFile || deletes > 0
 	})
 	for _, task := range tasks {
 		small[day(task)]++
@@ -279,8 +288,12 @@ func (t *Table) compact(ctx context.Context) error {
 // expire removes old snapshots with their files, and then orphans. That reads every manifest, so it waits until a
 // snapshot is twice too old.
 func (t *Table) expire(ctx context.Context) error {
-	age := time.Duration(t.ice.Properties().GetInt64(ice.MaxSnapshotAgeMsKey, ice.MaxSnapshotAgeMsDefault)) * time.Millisecond
-	keep, overdue := 1, 0 // a snapshot is in use until the next one, so the newest of the old ones stays
+	ageMillis := t.ice.Properties().GetInt64(ice.MaxSnapshotAgeMsKey, ice.MaxSnapshotAgeMsDefault)
+	age := time.Duration(ageMillis) * time.Millisecond
+
+	// A snapshot is in use until the next one, so the newest of the old ones stays.
+	keep := 1
+	overdue := 0
 	for _, s := range t.ice.Metadata().Snapshots() {
 		if since := time.Since(time.UnixMilli(s.TimestampMs)); since <= age {
 			keep++
@@ -294,7 +307,8 @@ func (t *Table) expire(ctx context.Context) error {
 	}
 
 	keep = max(keep, t.ice.Properties().GetInt(ice.MinSnapshotsToKeepKey, 1))
-	err := t.commit(ctx, func(func(arrow.RecordBatch, error) bool) {}, func(tx *ice.Transaction, _ []iceberg.DataFile) error {
+	noRows := func(func(arrow.RecordBatch, error) bool) {}
+	err := t.commit(ctx, noRows, func(tx *ice.Transaction, _ []iceberg.DataFile) error {
 		return tx.ExpireSnapshots(ice.WithRetainLast(keep))
 	})
 	if _, ours := t.lake.catalog.(files); err != nil || !ours {
@@ -303,6 +317,7 @@ func (t *Table) expire(ctx context.Context) error {
 
 	// Count from the newest snapshot, not from now. A writer of ours that began before it cannot commit, however long
 	// it runs.
-	_, err = t.ice.DeleteOrphanFiles(ctx, ice.WithFilesOlderThan(time.Since(time.UnixMilli(t.ice.CurrentSnapshot().TimestampMs))+orphanAge))
+	_, err = t.ice.DeleteOrphanFiles(ctx,
+		ice.WithFilesOlderThan(time.Since(time.UnixMilli(t.ice.CurrentSnapshot().TimestampMs))+orphanAge))
 	return err
 }

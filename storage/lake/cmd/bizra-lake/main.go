@@ -92,34 +92,49 @@ func (c *command) commands() *cobra.Command {
 LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
 Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`,
 	}
+
 	export := &cobra.Command{
-		Use: "export LAKE", Short: "Append a region's attested entries to its table", RunE: c.with(c.export),
-		Long: `export checks the entries of a node or a backup against their certificate, and appends the new ones to the table
+		Use:   "export LAKE",
+		Short: "Append a region's attested entries to its table",
+		RunE:  c.with(c.export),
+		Long: `export checks the entries of a node or a backup against their certificate, ` +
+			`and appends the new ones to the table
 LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
-		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
+		Example: "  bizra-lake export lake\n" +
+			"  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
 	}
+
 	verify := &cobra.Command{
 		Use:   "verify LAKE --federation FILE",
 		Short: "Check that no row was dropped, added or changed",
 		RunE:  c.with(c.verify),
-		Long: `verify checks each table of the federation: its certificate, the root of its entries, and every column. It names the first
+		Long: `verify checks each table of the federation: its certificate, ` +
+			`the root of its entries, and every column. It names the first
 row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
 		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json",
 	}
+
 	root.AddCommand(export, verify)
 	f := root.PersistentFlags()
-	f.StringSliceVar(&c.nodes, "node", nil, "URL of a node, or of several nodes of one region (default for export: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+	f.StringSliceVar(&c.nodes, "node", nil,
+		"URL of a node, or of several nodes of one region (default for export: "+
+			"$BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
 	f.StringVar(&c.backup, "backup", "", "directory of a backup, to read instead of a node")
-	f.StringVar(&c.federation, "federation", "", "federation document that you trust (file); without it, the first export trusts the node")
-	f.StringArrayVar(&c.options, "option", nil, "KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
+	f.StringVar(&c.federation, "federation", "",
+		"federation document that you trust (file); without it, the first export trusts the node")
+	f.StringArrayVar(&c.options, "option", nil,
+		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
 	f.StringVar(&c.Token, "token", "", "reader token (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 	f = export.Flags()
-	f.StringVar(&c.readerKey, "reader-key", "", "reader key (file); the command creates and renews its tokens with it, so you do not need --token")
+	f.StringVar(&c.readerKey, "reader-key", "",
+		"reader key (file); the command creates and renews its tokens with it, so you do not need --token")
 	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
-	f.StringVar(&c.metrics, "metrics", "", "with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
+	f.StringVar(&c.metrics, "metrics", "",
+		"with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
 	verify.Flags().StringVar(&c.only, "table", "", "check only this table, such as eu")
-	verify.Flags().BoolVar(&c.Moved, "moved", false, "the lake is a copy: check its own files, which an engine reads only if it is told so too")
+	verify.Flags().BoolVar(&c.Moved, "moved", false,
+		"the lake is a copy: check its own files, which an engine reads only if it is told so too")
 	return root
 }
 
@@ -127,7 +142,8 @@ row that differs. With --node or --backup, it also says how far the table is beh
 func (c *command) with(do func(ctx context.Context, location string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) (err error) {
 		cmd.SilenceUsage = true // later errors are not those of the command line
-		exports, given := cmd.Name() == "export", cmd.Flags().Changed
+		exports := cmd.Name() == "export"
+		given := cmd.Flags().Changed
 		switch {
 		case len(args) != 1:
 			return usage.Errorf("name one lake: a folder, s3://bucket/prefix, or the address of a REST catalog")
@@ -137,13 +153,9 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 			return usage.Errorf("--every must be at least 1s, and --metrics needs it")
 		}
 
-		options := map[string]string{}
-		for _, o := range c.options {
-			key, value, ok := strings.Cut(o, "=")
-			options[key] = value
-			if !ok {
-				return usage.Errorf("each --option must be KEY=VALUE")
-			}
+		options, err := c.lakeOptions()
+		if err != nil {
+			return err
 		}
 
 		if c.federation != "" {
@@ -159,10 +171,25 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 			return err
 		}
 		if f, ok := c.errOut.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-			c.Progress = func(done, total int64) { fmt.Fprintf(f, "\x1b[K%d of %d entries\r", done, total) } // the next line overwrites it
+			// The next line of output overwrites the progress.
+			c.Progress = func(done, total int64) { fmt.Fprintf(f, "\x1b[K%d of %d entries\r", done, total) }
 		}
 		return do(cmd.Context(), args[0])
 	}
+}
+
+// lakeOptions parses the values of --option.
+func (c *command) lakeOptions() (map[string]string, error) {
+	options := map[string]string{}
+	for _, o := range c.options {
+		key, value, ok := strings.Cut(o, "=")
+		options[key] = value
+		if !ok {
+			return nil, usage.Errorf("each --option must be KEY=VALUE")
+		}
+	}
+
+	return options, nil
 }
 
 func (c *command) openSource(needed bool) (err error) {
@@ -211,10 +238,18 @@ func (c *command) export(ctx context.Context, location string) error {
 
 		first = false
 		if c.Document == nil {
-			fmt.Fprintf(c.out, "federation document: digest %s, NOT VERIFIED: the first export took it from the node or backup. Name the one that you trust with --federation\n", r.Digest)
+			fmt.Fprintf(c.out,
+				"federation document: digest %s, NOT VERIFIED: the first export took it from the node or backup. "+
+					"Name the one that you trust with --federation\n",
+				r.Digest)
 		}
-		if !strings.HasPrefix(location, "http://") && !strings.HasPrefix(location, "https://") { // a catalog must be attached first
-			fmt.Fprintf(c.out, "\nAsk it a question:\n  duckdb -c \"SELECT agent, outcome, count(*) FROM iceberg_scan('%s') GROUP BY ALL ORDER BY ALL\"\n", r.Location)
+
+		// A catalog must be attached first.
+		if !strings.HasPrefix(location, "http://") && !strings.HasPrefix(location, "https://") {
+			fmt.Fprintf(c.out,
+				"\nAsk it a question:\n  duckdb -c \"SELECT agent, outcome, count(*) FROM iceberg_scan('%s') GROUP "+
+					"BY ALL ORDER BY ALL\"\n",
+				r.Location)
 		}
 	}
 	if c.every == 0 {
@@ -244,7 +279,8 @@ func (c *command) export(ctx context.Context, location string) error {
 func (c *command) verify(ctx context.Context, location string) error {
 	names, failed := c.Lake.List(ctx)
 	names = slices.DeleteFunc(names, func(n table.Name) bool {
-		return n.Namespace != c.Document.Name || c.only != "" && n.Table != c.only
+		otherTable := c.only != "" && n.Table != c.only
+		return n.Namespace != c.Document.Name || otherTable
 	})
 	if failed == nil && len(names) == 0 {
 		return fmt.Errorf("%s has no table %s/%s: `bizra-lake export` creates one",
@@ -261,7 +297,9 @@ func (c *command) verify(ctx context.Context, location string) error {
 		if r.Attested > 0 {
 			newer = fmt.Sprintf("It is %d entries behind the source's newest certificate.", r.Attested-r.Entries)
 		}
-		fmt.Fprintf(c.out, "%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, of %s. %s\n", r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
+		fmt.Fprintf(c.out,
+			"%s: valid: %d entries, root %s\nThe table is complete only up to its certificate, of %s. %s\n",
+			r.Origin, r.Entries, r.Root, r.LogTime.Format(time.RFC3339), newer)
 	}
 
 	return failed
