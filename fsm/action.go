@@ -436,7 +436,7 @@ func (w *work) read(data *pci.Object) {
 // readMeta reads the fields of data.meta that the gates use. It ignores others.
 func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 	// Each call of Get would read the object again.
-	members := meta.AppendMembers(make([]pci.Member, 0, metaMembersMax))
+	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
 	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
 		data.Fault("data.meta must be an object of at most %d members", metaMembersMax)
 		return
@@ -444,7 +444,7 @@ func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 
 	w.operation.HasMetadata = len(members) > 0
 	get := func(name string) (pci.Value, bool) {
-		if i := slices.IndexFunc(members, func(m pci.Member) bool { return m.Name == name }); i >= 0 {
+		if i := slices.IndexFunc(members, func(m pci.Field) bool { return m.Name == name }); i >= 0 {
 			return members[i].Value, true
 		}
 		return pci.Value{}, false

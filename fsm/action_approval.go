@@ -82,7 +82,7 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 func digestOfEffects(effects []effect.Effect) [32]byte {
 	var b []byte
 	for i := range effects {
-		b = pci.AppendObject(b, func(m *pci.Members) { outcome.EffectMembers(&effects[i], m) })
+		b = pci.AppendObject(b, func(m *pci.Fields) { outcome.EffectFields(&effects[i], m) })
 	}
 	return sha256.Sum256(b)
 }

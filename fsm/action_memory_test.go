@@ -23,7 +23,7 @@ func note(scope, text string, more ...any) map[string]any {
 	d := map[string]any{
 		"region": "a",
 		"scope":  scope,
-		"text":   detached.Digest{SHA256: textSum(text), Length: int64(len(text))}.Members(),
+		"text":   detached.Digest{SHA256: textSum(text), Length: int64(len(text))}.Fields(),
 	}
 	for i := 0; i < len(more); i += 2 {
 		d[more[i].(string)] = more[i+1]
@@ -288,8 +288,8 @@ func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 		data   map[string]any
 		stored int64
 	}{
-		"session.open": {inMarket("session", "s", "reason", digest.Members()), int64(len(text.Text))},
-		"memory.store": {inMarket("scope", "person", "text", digest.Members()), memory.StoredBytes(digest)},
+		"session.open": {inMarket("session", "s", "reason", digest.Fields()), int64(len(text.Text))},
+		"memory.store": {inMarket("scope", "person", "text", digest.Fields()), memory.StoredBytes(digest)},
 	} {
 		before := used()
 		proof := alice.Sign(action, c.data, "")

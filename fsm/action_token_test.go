@@ -100,7 +100,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	with := func(name, value string) func(*pci.Draft) {
 		return func(d *pci.Draft) {
 			data := map[string]any{}
-			for _, m := range d.Data.Members() {
+			for _, m := range d.Data.Fields() {
 				data[m.Name] = m.Value
 			}
 			data[name] = value

@@ -99,7 +99,7 @@ func (w *worker) random(r *rand.Rand) *pci.Envelope {
 func asMembers(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
 	for _, e := range effect.Normalize(effects) {
-		list = append(list, e.Members())
+		list = append(list, e.Fields())
 	}
 	return list
 }

@@ -486,9 +486,9 @@ func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 	return found, err
 }
 
-func (s *DocumentStep) members(m *pci.Members) {
+func (s *DocumentStep) fields(m *pci.Fields) {
 	m.Hex("digest", s.Digest[:])
-	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Members)
+	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
 
 	// This function both writes and reads the field, which is empty in steps without a report.
 	report := ""

@@ -41,10 +41,10 @@ func (a *Adoption) Parse() (*federation.Document, error) {
 
 // AppendCanonical appends the adoption as a JSON object.
 func (a *Adoption) AppendCanonical(b []byte) []byte {
-	return pci.AppendObject(b, func(m *pci.Members) {
+	return pci.AppendObject(b, func(m *pci.Fields) {
 		m.Raw("document", &a.Document)
 		if a.Decision != nil {
-			a.decisionMembers(m)
+			a.decisionFields(m)
 		}
 		if a.Proof != nil {
 			proof := a.Proof.Canonical()
@@ -53,8 +53,8 @@ func (a *Adoption) AppendCanonical(b []byte) []byte {
 	})
 }
 
-func (a *Adoption) decisionMembers(m *pci.Members) {
-	pci.List(m, "endorsements", &a.Decision.Endorsements, federation.RegionsMax, (*federation.Endorsement).Members)
+func (a *Adoption) decisionFields(m *pci.Fields) {
+	pci.List(m, "endorsements", &a.Decision.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
 	m.Int("round", &a.Decision.Round)
 }
 
@@ -63,7 +63,7 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 	a.readDocument(o)
 	if o.Has("endorsements") {
 		a.Decision = &federation.Decision{Version: a.Version, Digest: federation.DigestOf(a.Document)}
-		o.Read(a.decisionMembers)
+		o.Read(a.decisionFields)
 		return a
 	}
 
@@ -81,7 +81,7 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 func (a *Adoption) readDocument(o *pci.Object) {
 	document, _ := o.Any("document")
 	if document.Kind() != pci.ObjectKind {
-		o.Fault("member document must be an object")
+		o.Fault("field document must be an object")
 	}
 	a.Document = document.AppendCanonical(nil)
 	if v, ok := document.Get("version"); ok {

@@ -57,10 +57,10 @@ func (e *Entry) AppendCanonical(b []byte) []byte {
 	if e.Envelope != nil {
 		envelope = e.Envelope.Canonical()
 	}
-	return pci.AppendObject(b, func(m *pci.Members) { e.members(m, &envelope, true) })
+	return pci.AppendObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
 }
 
-func (e *Entry) members(m *pci.Members, envelope *[]byte, withOutcome bool) {
+func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
 	if e.AheadMillis != 0 || m.Has("ahead") {
 		m.Int("ahead", &e.AheadMillis)
 	}
@@ -69,7 +69,7 @@ func (e *Entry) members(m *pci.Members, envelope *[]byte, withOutcome bool) {
 	m.Int("index", &e.Index)
 	m.Text("kind", &e.Kind, 16)
 	if withOutcome {
-		m.Object("outcome", func(m *pci.Members) { e.Outcome.members(m, e.Kind) })
+		m.Object("outcome", func(m *pci.Fields) { e.Outcome.fields(m, e.Kind) })
 	}
 
 	m.Text("region", &e.Region, 63)
@@ -120,7 +120,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 
 	e := Entry{Envelope: decoded}
 	var envelope []byte
-	o.Read(func(m *pci.Members) { e.members(m, &envelope, withOutcome) })
+	o.Read(func(m *pci.Fields) { e.fields(m, &envelope, withOutcome) })
 	switch e.Kind {
 	case EntryProof:
 	case EntryGenesis, EntryVersion, EntryBreaker, EntryEpoch, EntryDocument:

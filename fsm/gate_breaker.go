@@ -176,7 +176,7 @@ func (m *Machine) reexecuteBreaker(e *Entry) error {
 	return m.appendDecision(d, e.TimeMillis)
 }
 
-func (d *BreakerDecision) members(m *pci.Members) {
+func (d *BreakerDecision) fields(m *pci.Fields) {
 	m.Text("agent_id", &d.AgentID, agentIDBytesMax)
 	m.Int("bad", &d.Bad)
 	m.Float("belief", &d.Belief)

@@ -19,7 +19,7 @@ type Outcome struct {
 	Program        string // version: a release that knows them
 }
 
-func (o *Outcome) members(m *pci.Members, kind string) {
+func (o *Outcome) fields(m *pci.Fields, kind string) {
 	switch kind {
 	case EntryGenesis:
 		m.Int("document", &o.Document)
@@ -29,13 +29,13 @@ func (o *Outcome) members(m *pci.Members, kind string) {
 		m.Text("program", &o.Program, actionShownMax)
 		m.Int("state_version", &o.StateVersion)
 	case EntryBreaker:
-		made(&o.Breaker).members(m)
+		made(&o.Breaker).fields(m)
 	case EntryEpoch:
-		made(&o.Epoch).Members(m)
+		made(&o.Epoch).Fields(m)
 	case EntryDocument:
-		made(&o.Step).members(m)
+		made(&o.Step).fields(m)
 	default:
-		o.Proof.Members(m)
+		o.Proof.Fields(m)
 	}
 }
 

@@ -13,7 +13,7 @@ func freeText(o *pci.Object, name string) string {
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := detached.ParseDigest(v)
 		if !ok {
-			o.Fault("data.%s must be a text, or the digest of one with the members sha256, length and entropy", name)
+			o.Fault("data.%s must be a text, or the digest of one with the fields sha256, length and entropy", name)
 		}
 		return d.String()
 	}

@@ -33,7 +33,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 	}
 
 	plain := computing("s1", input, about, reason)
-	apart := computing("s2", digestOf(t, `"`+input+`"`).Members(), digestOf(t, about).Members(), digestOf(t, reason).Members())
+	apart := computing("s2", digestOf(t, `"`+input+`"`).Fields(), digestOf(t, about).Fields(), digestOf(t, reason).Fields())
 	if plain.Fate.Composite != apart.Fate.Composite || plain.Fate.Composite == 0 {
 		t.Errorf("FATE gives %v with the texts and %v with their digests", plain.Fate, apart.Fate)
 	}
@@ -52,7 +52,7 @@ func TestDigestsOfAnotherForm(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	short := digestOf(t, "x").Members()
+	short := digestOf(t, "x").Fields()
 	delete(short, "length")
 	for _, member := range []string{"reason", "intent"} {
 		r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", member, short), head))
@@ -79,7 +79,7 @@ func TestErasures(t *testing.T) {
 	first := op.do(pci.Success, "text.erase", map[string]any{
 		"region": "a",
 		"texts":  []any{sum},
-		"reason": digestOf(t, "asked by mail").Members(),
+		"reason": digestOf(t, "asked by mail").Fields(),
 	})
 
 	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "session": "s"}), "session-unknown")

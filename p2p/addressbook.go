@@ -79,7 +79,7 @@ type bookPeer struct {
 	seenMillis     int64
 }
 
-func (p *bookPeer) members(m *pci.Members) {
+func (p *bookPeer) fields(m *pci.Fields) {
 	m.Texts("addresses", &p.addresses, AddressesMax, AddressBytesMax)
 	m.Text("id", &p.id, peerIDTextMax)
 	if p.invitation != "" || m.Has("invitation") {
@@ -88,8 +88,8 @@ func (p *bookPeer) members(m *pci.Members) {
 	m.Int("seen_ms", &p.seenMillis)
 }
 
-func bookMembers(m *pci.Members, peers *[]bookPeer) {
-	pci.List(m, "peers", peers, BookPeersMax, (*bookPeer).members)
+func bookFields(m *pci.Fields, peers *[]bookPeer) {
+	pci.List(m, "peers", peers, BookPeersMax, (*bookPeer).fields)
 	version := int64(bookVersion)
 	m.Int("v", &version)
 	if version != bookVersion {
@@ -105,7 +105,7 @@ func (b *AddressBook) parse(text []byte) error {
 
 	var peers []bookPeer
 	o := pci.ReadObject(v)
-	o.Read(func(m *pci.Members) { bookMembers(m, &peers) })
+	o.Read(func(m *pci.Fields) { bookFields(m, &peers) })
 	if err := o.Done(); err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (b *AddressBook) encode() []byte {
 		peers = append(peers, bookPeer{id.String(), string(e.invitation), e.addresses, e.seen.UnixMilli()})
 	}
 	b.dirty = false
-	return pci.AppendObject(nil, func(m *pci.Members) { bookMembers(m, &peers) })
+	return pci.AppendObject(nil, func(m *pci.Fields) { bookFields(m, &peers) })
 }
 
 // Save writes the file atomically and syncs it. It does nothing if there is no file or nothing changed.

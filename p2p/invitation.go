@@ -78,8 +78,8 @@ func SignInvitation(inv Invitation, operator pci.Signer) (Invitation, error) {
 	return inv, nil
 }
 
-// members lists the members of the canonical JSON. The operator signs all of them except the signature.
-func (inv *Invitation) members(m *pci.Members, signed bool) {
+// fields lists the members of the canonical JSON. The operator signs all of them except the signature.
+func (inv *Invitation) fields(m *pci.Fields, signed bool) {
 	m.Int("expires_ms", &inv.ExpiresMillis)
 	m.Text("federation", &inv.Federation, invitationNameMax)
 	m.Hex("node", inv.Node[:])
@@ -103,12 +103,12 @@ func (inv *Invitation) members(m *pci.Members, signed bool) {
 }
 
 func (inv *Invitation) digest() [32]byte {
-	return blake3.Sum256(pci.AppendObject([]byte(invitationDomain), func(m *pci.Members) { inv.members(m, false) }))
+	return blake3.Sum256(pci.AppendObject([]byte(invitationDomain), func(m *pci.Fields) { inv.fields(m, false) }))
 }
 
 // Canonical returns the canonical JSON.
 func (inv *Invitation) Canonical() []byte {
-	return pci.AppendObject(nil, func(m *pci.Members) { inv.members(m, true) })
+	return pci.AppendObject(nil, func(m *pci.Fields) { inv.fields(m, true) })
 }
 
 func (inv *Invitation) check() error {
@@ -136,7 +136,7 @@ func ParseInvitation(text []byte) (Invitation, error) {
 
 	var inv Invitation
 	o := pci.ReadObject(v)
-	o.Read(func(m *pci.Members) { inv.members(m, true) })
+	o.Read(func(m *pci.Fields) { inv.fields(m, true) })
 	if err := o.Done(); err != nil {
 		return Invitation{}, fmt.Errorf("%w: %w", ErrInvitation, err)
 	}

@@ -42,11 +42,11 @@ func sign(tb testing.TB, d Draft, key *PrivateKey) *Envelope {
 	return e
 }
 
-// spaced returns an envelope as other JSON encoders write it: indented, with unsorted members.
+// spaced returns an envelope as other JSON encoders write it: indented, with unsorted fields.
 func spaced(tb testing.TB, e *Envelope) []byte {
 	tb.Helper()
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(e.Canonical(), &members); err != nil {
+	var fields map[string]json.RawMessage
+	if err := json.Unmarshal(e.Canonical(), &fields); err != nil {
 		tb.Fatal(err)
 	}
 
@@ -59,7 +59,7 @@ func spaced(tb testing.TB, e *Envelope) []byte {
 			out.WriteString(", ")
 		}
 		out.WriteString(`"` + name + `": `)
-		if err := json.Indent(&out, members[name], "", " "); err != nil {
+		if err := json.Indent(&out, fields[name], "", " "); err != nil {
 			tb.Fatal(err)
 		}
 	}
@@ -142,7 +142,7 @@ func BenchmarkGet(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := data.Get("use"); !ok {
-			b.Fatal("no such member")
+			b.Fatal("no such field")
 		}
 	}
 }

@@ -45,7 +45,7 @@ var described = []struct {
 	{Success, "SUCCESS", "The proof was accepted."},
 	{
 		RejectSchema, "REJECT_SCHEMA",
-		"The document does not have the form of a proof; correct the member that the detail names and sign it again.",
+		"The document does not have the form of a proof; correct the field that the detail names and sign it again.",
 	},
 	{
 		RejectSignature, "REJECT_SIGNATURE",
@@ -176,7 +176,7 @@ func (c Code) HTTPStatus() int {
 // Reject is the refusal of an envelope or of a JSON text.
 type Reject struct {
 	Code   Code
-	Detail string // which member or limit, and what would pass
+	Detail string // which field or limit, and what would pass
 }
 
 // Rejectf returns a refusal with a formatted detail.

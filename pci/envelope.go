@@ -38,7 +38,7 @@ type Sender struct {
 // Payload describes what the agent did.
 type Payload struct {
 	Action     string
-	Data       Value  // an object; its members depend on the action
+	Data       Value  // an object; its fields depend on the action
 	PolicyHash string // the policy that the agent acted under, at most 128 bytes
 	StateHash  string // the head that the agent acted on, 64 hex digits or empty
 }
@@ -55,7 +55,7 @@ type Signature struct {
 	Value [64]byte
 }
 
-// Decode decodes an envelope. It accepts any spacing, order of members and escapes, and is strict otherwise. The error
+// Decode decodes an envelope. It accepts any spacing, order of fields and escapes, and is strict otherwise. The error
 // is a [*Reject]: with [RejectSignature] if the signature is missing, null or not 128 lower-case hex digits, and with
 // [RejectSchema] for any other fault. Decode does not verify the signature; see [Envelope.Verify].
 func Decode(wire []byte) (*Envelope, error) {
@@ -135,7 +135,7 @@ func (e *Envelope) unsigned() error {
 // Canonical returns the canonical form with the signature. The caller must not change it.
 func (e *Envelope) Canonical() []byte { return e.canonical }
 
-// Digest returns the digest that is signed: BLAKE3-256 of [DigestPrefix] and the canonical form without the member
+// Digest returns the digest that is signed: BLAKE3-256 of [DigestPrefix] and the canonical form without the field
 // signature.
 func (e *Envelope) Digest() [32]byte { return e.digest }
 
@@ -156,7 +156,7 @@ func difference(a, b []byte) int {
 	return n
 }
 
-// digestOf computes the digest of an envelope from its canonical form before and after the member signature.
+// digestOf computes the digest of an envelope from its canonical form before and after the field signature.
 func digestOf(before, after []byte) [32]byte {
 	var room [usualBytes]byte
 	text := append(room[:0], DigestPrefix...)

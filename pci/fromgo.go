@@ -89,9 +89,9 @@ func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) 
 	return append(dst, ']'), nil
 }
 
-func appendMap[T any](dst []byte, members map[string]T, depth int) (_ []byte, err error) {
-	names := make([]string, 0, usualMembers)
-	for name := range members { //detlint:allow the names are sorted below
+func appendMap[T any](dst []byte, fields map[string]T, depth int) (_ []byte, err error) {
+	names := make([]string, 0, usualFields)
+	for name := range fields { //detlint:allow the names are sorted below
 		names = append(names, name)
 	}
 	slices.Sort(names)
@@ -105,7 +105,7 @@ func appendMap[T any](dst []byte, members map[string]T, depth int) (_ []byte, er
 			return nil, err
 		}
 		dst = append(dst, ':')
-		if dst, err = appendGo(dst, members[name], depth+1); err != nil {
+		if dst, err = appendGo(dst, fields[name], depth+1); err != nil {
 			return nil, err
 		}
 	}

@@ -66,13 +66,13 @@ func rebuild(dst []byte, v Value) []byte {
 		return append(dst, ']')
 	case ObjectKind:
 		dst = append(dst, '{')
-		for i, m := range v.Members() {
+		for i, m := range v.Fields() {
 			if i > 0 {
 				dst = append(dst, ',')
 			}
 			dst = append(AppendString(dst, m.Name), ':')
 			if got, ok := v.Get(m.Name); !ok || got != m.Value {
-				return append(dst, "<Get and Members differ>"...)
+				return append(dst, "<Get and Fields differ>"...)
 			}
 			dst = rebuild(dst, m.Value)
 		}

@@ -155,8 +155,8 @@ func TestHTTPStatus(t *testing.T) {
 }
 
 func TestReject(t *testing.T) {
-	r := Rejectf(RejectSchema, "member %d", 7)
-	if r.Error() != "REJECT_SCHEMA: member 7" || (&Reject{Code: RejectRateLimited}).Error() != "REJECT_RATE_LIMITED" {
+	r := Rejectf(RejectSchema, "field %d", 7)
+	if r.Error() != "REJECT_SCHEMA: field 7" || (&Reject{Code: RejectRateLimited}).Error() != "REJECT_RATE_LIMITED" {
 		t.Errorf("Error() = %q, want the code, and the detail if there is one", r)
 	}
 	if CodeOf(errors.Join(errors.New("deciding"), r)) != RejectSchema || CodeOf(errors.New("disk")) != RejectInternalError || CodeOf(nil) != Success {

@@ -1,11 +1,11 @@
 package pci
 
-// Object reads the members of a JSON object. Each method reports a fault if its member is missing or has the wrong
-// type. [Object.Done] also reports members that were not read, and returns the first fault.
+// Object reads the fields of a JSON object. Each method reports a fault if its field is missing or has the wrong
+// type. [Object.Done] also reports fields that were not read, and returns the first fault.
 type Object struct {
-	members []readMember // a slice is faster than a map for a few members
-	names   uint64       // has the [nameBit] of each member, so that most missing ones need no search
-	root    *ObjectReader
+	fields []readField // a slice is faster than a map for a few fields
+	names  uint64      // has the [nameBit] of each field, so that most missing ones need no search
+	root   *ObjectReader
 
 	// These give the path in a message.
 	outer     *Object
@@ -13,25 +13,25 @@ type Object struct {
 	isElement bool
 }
 
-// usualMembers is enough for most objects.
-const usualMembers = 16
+// usualFields is enough for most objects.
+const usualFields = 16
 
 // ObjectReader reads one object after another, and reuses its memory. The zero value is ready to use.
 type ObjectReader struct {
 	errs    *Reject
-	objects []Object     // the outermost one and those inside it
-	members []readMember // of all these objects
+	objects []Object    // the outermost one and those inside it
+	fields  []readField // of all these objects
 }
 
-// readMember is a member with a mark that it was read.
-type readMember struct {
-	Member
+// readField is a field with a mark that it was read.
+type readField struct {
+	Field
 	asked bool
 }
 
 // ReadObject returns an Object that reads v. It reports a fault if v is not an object.
 func ReadObject(v Value) *Object {
-	r := &ObjectReader{members: make([]readMember, 0, usualMembers)}
+	r := &ObjectReader{fields: make([]readField, 0, usualFields)}
 	return r.Read(v)
 }
 
@@ -39,8 +39,8 @@ func ReadObject(v Value) *Object {
 // valid.
 func (r *ObjectReader) Read(v Value) *Object {
 	clear(r.objects)
-	clear(r.members)
-	*r = ObjectReader{objects: r.objects[:0], members: r.members[:0]}
+	clear(r.fields)
+	*r = ObjectReader{objects: r.objects[:0], fields: r.fields[:0]}
 
 	o := r.open(v, Object{})
 	if v.Kind() != ObjectKind {
@@ -49,16 +49,16 @@ func (r *ObjectReader) Read(v Value) *Object {
 	return o
 }
 
-// open completes o with the members of v, in one pass over the text. If a slice of r grows, earlier objects go on
+// open completes o with the fields of v, in one pass over the text. If a slice of r grows, earlier objects go on
 // using its old array.
 func (r *ObjectReader) open(v Value, o Object) *Object {
-	first := len(r.members)
+	first := len(r.fields)
 	c := v.cursor()
 	for c.next() {
-		r.members = append(r.members, readMember{Member: Member{Name: c.name, Value: c.value()}})
+		r.fields = append(r.fields, readField{Field: Field{Name: c.name, Value: c.value()}})
 		o.names |= nameBit(c.name)
 	}
-	o.members = r.members[first:]
+	o.fields = r.fields[first:]
 	o.root = r
 
 	r.objects = append(r.objects, o)
@@ -73,7 +73,7 @@ func nameBit(name string) uint64 {
 	return 1 << ((uint(name[0]) + 11*uint(len(name))) % 64)
 }
 
-// path returns what precedes the name of a member in a message, such as "effects[].".
+// path returns what precedes the name of a field in a message, such as "effects[].".
 func (o *Object) path() string {
 	switch {
 	case o.outer == nil:
@@ -85,14 +85,14 @@ func (o *Object) path() string {
 	}
 }
 
-// find returns the member with a name, or nil.
-func (o *Object) find(name string) *readMember {
+// find returns the field with a name, or nil.
+func (o *Object) find(name string) *readField {
 	if o.names&nameBit(name) == 0 {
 		return nil
 	}
-	for i := range o.members {
-		if o.members[i].Name == name {
-			return &o.members[i]
+	for i := range o.fields {
+		if o.fields[i].Name == name {
+			return &o.fields[i]
 		}
 	}
 	return nil
@@ -105,17 +105,17 @@ func (o *Object) Fault(format string, args ...any) {
 	}
 }
 
-// Has reports whether the object has a member with a name.
+// Has reports whether the object has a field with a name.
 func (o *Object) Has(name string) bool { return o.find(name) != nil }
 
 func (o *Object) take(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {
-		o.Fault("member %s%s is missing", o.path(), name)
+		o.Fault("field %s%s is missing", o.path(), name)
 		return Value{}, false
 	}
 	if v.Kind() != kind {
-		o.Fault("member %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
+		o.Fault("field %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
 		return Value{}, false
 	}
 	return v, true
@@ -129,13 +129,13 @@ func (o *Object) Text(name string, bytesMax int) string {
 	}
 	s := v.String()
 	if len(s) > bytesMax {
-		o.Fault("member %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
+		o.Fault("field %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
 		return ""
 	}
 	return s
 }
 
-// OptionalText is [Object.Text], but returns "" if the member is missing.
+// OptionalText is [Object.Text], but returns "" if the field is missing.
 func (o *Object) OptionalText(name string, bytesMax int) string {
 	if !o.Has(name) {
 		return ""
@@ -151,12 +151,12 @@ func (o *Object) Int(name string) int64 {
 	}
 	n, ok := v.Int64()
 	if !ok {
-		o.Fault("member %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
+		o.Fault("field %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
 	}
 	return n
 }
 
-// OptionalInt is [Object.Int], but returns otherwise if the member is missing.
+// OptionalInt is [Object.Int], but returns otherwise if the field is missing.
 func (o *Object) OptionalInt(name string, otherwise int64) int64 {
 	if !o.Has(name) {
 		return otherwise
@@ -172,7 +172,7 @@ func (o *Object) Float(name string) float64 {
 	}
 	f, ok := v.Float64()
 	if !ok {
-		o.Fault("member %s%s must be a finite number", o.path(), name)
+		o.Fault("field %s%s must be a finite number", o.path(), name)
 	}
 	return f
 }
@@ -183,7 +183,7 @@ func (o *Object) Bool(name string) bool {
 	return v.Kind() == BoolKind && v.Bool()
 }
 
-// Any reads a member of any type. ok is false if it is missing, which is not a fault.
+// Any reads a field of any type. ok is false if it is missing, which is not a fault.
 func (o *Object) Any(name string) (v Value, ok bool) {
 	m := o.find(name)
 	if m == nil {
@@ -201,7 +201,7 @@ func (o *Object) Array(name string, countMax int) []Value {
 	}
 	e := v.Elems()
 	if len(e) > countMax {
-		o.Fault("member %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
+		o.Fault("field %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
 		return nil
 	}
 	return e
@@ -213,7 +213,7 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	texts := make([]string, 0, len(elems))
 	for i, e := range elems {
 		if e.Kind() != StringKind || len(e.String()) > bytesMax {
-			o.Fault("member %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
+			o.Fault("field %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
 			return nil
 		}
 		texts = append(texts, e.String())
@@ -221,7 +221,7 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	return texts
 }
 
-// Object reads a member that is an object. The outer object's Done returns its faults too.
+// Object reads a field that is an object. The outer object's Done returns its faults too.
 func (o *Object) Object(name string) *Object {
 	v, _ := o.take(name, ObjectKind)
 	return o.root.open(v, Object{outer: o, name: name})
@@ -230,16 +230,16 @@ func (o *Object) Object(name string) *Object {
 // Element returns an Object that reads an element of the array with a name.
 func (o *Object) Element(name string, v Value) *Object {
 	if v.Kind() != ObjectKind {
-		o.Fault("member %s%s: every element must be an object", o.path(), name)
+		o.Fault("field %s%s: every element must be an object", o.path(), name)
 	}
 	return o.root.open(v, Object{outer: o, name: name, isElement: true})
 }
 
-// Done reports members that were not read, and returns the first fault as a [*Reject] with [RejectSchema], or nil.
+// Done reports fields that were not read, and returns the first fault as a [*Reject] with [RejectSchema], or nil.
 func (o *Object) Done() error {
-	for i := range o.members {
-		if m := &o.members[i]; !m.asked {
-			o.Fault("member %s%s is not known here", o.path(), shortened(m.Name))
+	for i := range o.fields {
+		if m := &o.fields[i]; !m.asked {
+			o.Fault("field %s%s is not known here", o.path(), shortened(m.Name))
 			break
 		}
 	}

@@ -25,7 +25,7 @@ func TestObjectReads(t *testing.T) {
 		t.Errorf("any %v %v", v, ok)
 	}
 	if _, ok := o.Any("missing"); ok || o.Has("missing") || !o.Has("text") {
-		t.Error("a member is there that is not, or the other way round")
+		t.Error("a field is there that is not, or the other way round")
 	}
 	if got := o.Texts("texts", 2, 1); !reflect.DeepEqual(got, []string{"a", "b"}) {
 		t.Errorf("texts %q", got)
@@ -54,8 +54,8 @@ func TestObjectFaults(t *testing.T) {
 		want string
 	}{
 		"no object":        {`[]`, func(o *Object) { o.Int("n"); o.Has("n"); o.Any("n") }, "expected an object"},
-		"unknown":          {`{"n":1,"m":2}`, func(o *Object) { o.Int("n") }, "member m is not known"},
-		"missing":          {`{}`, func(o *Object) { o.Text("s", 1) }, "member s is missing"},
+		"unknown":          {`{"n":1,"m":2}`, func(o *Object) { o.Int("n") }, "field m is not known"},
+		"missing":          {`{}`, func(o *Object) { o.Text("s", 1) }, "field s is missing"},
 		"type":             {`{"s":1}`, func(o *Object) { o.Text("s", 1) }, "must be a string, not a number"},
 		"text too long":    {`{"s":"ab"}`, func(o *Object) { o.Text("s", 1) }, "2 bytes, at most 1"},
 		"int with a point": {`{"n":1.0}`, func(o *Object) { o.Int("n") }, "whole number"},
@@ -69,16 +69,16 @@ func TestObjectFaults(t *testing.T) {
 		},
 		"element": {
 			`{"a":[1]}`, func(o *Object) { o.Element("a", o.Array("a", 1)[0]) },
-			"member a: every element must be an object",
+			"field a: every element must be an object",
 		},
 		"inner": {
-			`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "member o.n has the wrong type",
+			`{"o":{"n":""}}`, func(o *Object) { o.Object("o").Int("n") }, "field o.n has the wrong type",
 		},
-		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "member o.n is not known"},
+		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "field o.n is not known"},
 		"the caller's": {
 			`{"n":1}`, func(o *Object) { o.Fault("n must be even, not %d", o.Int("n")) }, "n must be even, not 1",
 		},
-		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "member a is missing"},
+		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "field a is missing"},
 	} {
 		o := ReadObject(parse(t, c.text))
 		c.read(o)

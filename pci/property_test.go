@@ -44,11 +44,11 @@ func drawGo(t *rapid.T, depth int) any {
 		return elems
 	}
 
-	members := map[string]any{}
-	for range rapid.IntRange(0, 4).Draw(t, "members") {
-		members[drawText(t, "name")] = drawGo(t, depth-1)
+	fields := map[string]any{}
+	for range rapid.IntRange(0, 4).Draw(t, "fields") {
+		fields[drawText(t, "name")] = drawGo(t, depth-1)
 	}
-	return members
+	return fields
 }
 
 // drawRand draws a seed for a random source. A failed test then shows only the seed and not every choice.
@@ -56,7 +56,7 @@ func drawRand(t *rapid.T) *rand.Rand {
 	return rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed of the form"), 0))
 }
 
-// appendLoosely writes a value as other programs might: with spaces, members in another order, and any escapes that
+// appendLoosely writes a value as other programs might: with spaces, fields in another order, and any escapes that
 // JSON allows.
 func appendLoosely(r *rand.Rand, dst []byte, v Value) []byte {
 	spaces := []string{"", "", " ", "\n\t", "\r\n "}
@@ -77,9 +77,9 @@ func appendLoosely(r *rand.Rand, dst []byte, v Value) []byte {
 		dst = append(dst, ']')
 	case ObjectKind:
 		dst = append(dst, '{')
-		members := v.Members()
-		r.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
-		for i, m := range members {
+		fields := v.Fields()
+		r.Shuffle(len(fields), func(i, j int) { fields[i], fields[j] = fields[j], fields[i] })
+		for i, m := range fields {
 			if i > 0 {
 				dst = append(dst, ',')
 			}
@@ -163,7 +163,7 @@ func TestFloatTextReadsBack(t *testing.T) {
 
 func drawDraft(t *rapid.T) Draft {
 	data := map[string]any{}
-	for range rapid.IntRange(0, 4).Draw(t, "members") {
+	for range rapid.IntRange(0, 4).Draw(t, "fields") {
 		data[drawText(t, "name")] = drawGo(t, 3)
 	}
 

@@ -40,7 +40,7 @@ type scanner struct {
 	dst     []byte
 	depth   int
 	lim     Limits
-	scratch []byte // for sorting members
+	scratch []byte // for sorting fields
 }
 
 // canonicalOf returns the canonical form of a JSON text, which may be the text itself. The error is a *Reject.
@@ -180,12 +180,12 @@ func (s *scanner) array() error {
 	}
 }
 
-// member is the position of an object's member in dst. The name with its quotes ends at nameEnd, and the value at end.
-type member struct{ start, nameEnd, end int }
+// field is the position of an object's field in dst. The name with its quotes ends at nameEnd, and the value at end.
+type field struct{ start, nameEnd, end int }
 
-func (s *scanner) inner(m member) []byte { return s.dst[m.start+1 : m.nameEnd-1] }
+func (s *scanner) inner(m field) []byte { return s.dst[m.start+1 : m.nameEnd-1] }
 
-// object reads an object. It writes the members as they come, and sorts them at the end only if that is needed.
+// object reads an object. It writes the fields as they come, and sorts them at the end only if that is needed.
 func (s *scanner) object() error {
 	s.pos++
 	s.dst = append(s.dst, '{')
@@ -196,19 +196,19 @@ func (s *scanner) object() error {
 		return nil
 	}
 
-	var room [12]member
-	members := room[:0]
+	var room [12]field
+	fields := room[:0]
 	ordered := true
 	for {
-		m, err := s.member()
+		m, err := s.field()
 		if err != nil {
 			return err
 		}
-		if n := len(members); n > 0 && compareInner(s.inner(members[n-1]), s.inner(m)) >= 0 {
+		if n := len(fields); n > 0 && compareInner(s.inner(fields[n-1]), s.inner(m)) >= 0 {
 			ordered = false
 		}
 
-		members = append(members, m)
+		fields = append(fields, m)
 		s.space()
 		switch s.peek() {
 		case ',':
@@ -216,7 +216,7 @@ func (s *scanner) object() error {
 			s.dst = append(s.dst, ',')
 		case '}':
 			if !ordered {
-				if err := s.order(members); err != nil {
+				if err := s.order(fields); err != nil {
 					return err
 				}
 			}
@@ -229,11 +229,11 @@ func (s *scanner) object() error {
 	}
 }
 
-func (s *scanner) member() (member, error) {
-	m := member{start: len(s.dst)}
+func (s *scanner) field() (field, error) {
+	m := field{start: len(s.dst)}
 	s.space()
 	if s.peek() != '"' {
-		return m, s.fault("expected the name of a member, not %s", s.shown())
+		return m, s.fault("expected the name of a field, not %s", s.shown())
 	}
 	if err := s.text(); err != nil {
 		return m, err
@@ -252,21 +252,21 @@ func (s *scanner) member() (member, error) {
 	return m, err
 }
 
-// order sorts the members at the end of dst, and refuses two with the same name.
-func (s *scanner) order(members []member) error {
-	slices.SortFunc(members, func(a, b member) int { return compareInner(s.inner(a), s.inner(b)) })
-	start := members[0].start
-	for i, m := range members[1:] {
-		if bytes.Equal(s.inner(members[i]), s.inner(m)) {
-			return s.fault("the object that ends here has two members %s", quote(unescape(string(s.inner(m)))))
+// order sorts the fields at the end of dst, and refuses two with the same name.
+func (s *scanner) order(fields []field) error {
+	slices.SortFunc(fields, func(a, b field) int { return compareInner(s.inner(a), s.inner(b)) })
+	start := fields[0].start
+	for i, m := range fields[1:] {
+		if bytes.Equal(s.inner(fields[i]), s.inner(m)) {
+			return s.fault("the object that ends here has two fields %s", quote(unescape(string(s.inner(m)))))
 		}
 		start = min(start, m.start)
 	}
 
-	// The members are written back over themselves, so they are read from a copy.
+	// The fields are written back over themselves, so they are read from a copy.
 	s.scratch = append(s.scratch[:0], s.dst[start:]...)
 	s.dst = s.dst[:start]
-	for i, m := range members {
+	for i, m := range fields {
 		if i > 0 {
 			s.dst = append(s.dst, ',')
 		}

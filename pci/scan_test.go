@@ -75,8 +75,8 @@ func TestParseRefuses(t *testing.T) {
 func TestParseNamesTheDuplicate(t *testing.T) {
 	_, err := Parse([]byte(`{"b":1,"note":2,"a":0,"note":3}`), Limits{})
 	var r *Reject
-	if !errors.As(err, &r) || !strings.Contains(r.Detail, `two members "note"`) {
-		t.Errorf("error %v does not name the member", err)
+	if !errors.As(err, &r) || !strings.Contains(r.Detail, `two fields "note"`) {
+		t.Errorf("error %v does not name the field", err)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestPlainLen(t *testing.T) {
 	}
 }
 
-func TestManyMembersSort(t *testing.T) {
+func TestManyFieldsSort(t *testing.T) {
 	const count = 3000
 	var in, want strings.Builder
 	name := func(i int) string {
@@ -169,9 +169,9 @@ func TestManyMembersSort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := string(v.AppendCanonical(nil)); got != "{"+want.String()[1:]+"}" {
-		t.Errorf("members out of order: %.80s", got)
+		t.Errorf("fields out of order: %.80s", got)
 	}
-	if n := len(v.Members()); n != count {
-		t.Errorf("%d members, want %d", n, count)
+	if n := len(v.Fields()); n != count {
+		t.Errorf("%d fields, want %d", n, count)
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 )
 
-// Fixed values of members.
+// Fixed values of fields.
 const (
 	Version            = "1.0.0"
 	SignatureAlgorithm = "ed25519"
@@ -18,7 +18,7 @@ const (
 	UrgencyBatch    = "BATCH"
 )
 
-// Limits of members, in bytes of unescaped UTF-8.
+// Limits of fields, in bytes of unescaped UTF-8.
 const (
 	AgentIDBytesMax    = 256
 	PolicyHashBytesMax = 128
@@ -27,11 +27,11 @@ const (
 // signedFields is the only allowed value of signature.signed_fields.
 const signedFields = `["version","envelope_id","timestamp","nonce","sender","payload","metadata"]`
 
-// reader reads an envelope in canonical form, in one pass. It is asked for the members in the order of that form. So it
-// can distinguish a missing member from an unknown one without a table. It keeps only the first fault.
+// reader reads an envelope in canonical form, in one pass. It is asked for the fields in the order of that form. So it
+// can distinguish a missing field from an unknown one without a table. It keeps only the first fault.
 type reader struct {
 	canonical string
-	pos       int    // of the next member's name, or of the brace that closes the object
+	pos       int    // of the next field's name, or of the brace that closes the object
 	path      string // of the object, with a point at the end; empty for the envelope itself
 	err       error
 }
@@ -42,7 +42,7 @@ func (r *reader) fault(format string, args ...any) {
 	}
 }
 
-// nextName returns the name of the next member, still escaped. ok is false at the end of the object, or after a fault.
+// nextName returns the name of the next field, still escaped. ok is false at the end of the object, or after a fault.
 func (r *reader) nextName() (name string, ok bool) {
 	if r.err != nil || r.canonical[r.pos] == '}' {
 		return "", false
@@ -51,10 +51,10 @@ func (r *reader) nextName() (name string, ok bool) {
 }
 
 func (r *reader) unknown(name string) {
-	r.fault("%s%s is not a member of an envelope", r.path, shortened(unescape(name)))
+	r.fault("%s%s is not a field of an envelope", r.path, shortened(unescape(name)))
 }
 
-// find moves to the value of the next member if it has this name. It returns false if the member is missing, or after a
+// find moves to the value of the next field if it has this name. It returns false if the field is missing, or after a
 // fault.
 func (r *reader) find(name string) bool {
 	rest := r.canonical[r.pos:]
@@ -72,7 +72,7 @@ func (r *reader) find(name string) bool {
 	return false
 }
 
-// expect moves to the value of the next member, which must have this name and kind.
+// expect moves to the value of the next field, which must have this name and kind.
 func (r *reader) expect(name string, kind Kind) bool {
 	if !r.find(name) {
 		r.fault("%s%s is missing", r.path, name)
@@ -85,7 +85,7 @@ func (r *reader) expect(name string, kind Kind) bool {
 // kind returns the kind of the value at the reader's position.
 func (r *reader) kind() Kind { return valueAt(r.canonical[r.pos:]).kind }
 
-// moveBehind moves to the member after a value that ends at end.
+// moveBehind moves to the field after a value that ends at end.
 func (r *reader) moveBehind(end int) {
 	r.pos = end
 	if r.canonical[end] == ',' {
@@ -93,7 +93,7 @@ func (r *reader) moveBehind(end int) {
 	}
 }
 
-// want returns the next member, which must have this name and kind.
+// want returns the next field, which must have this name and kind.
 func (r *reader) want(name string, kind Kind) Value {
 	if !r.expect(name, kind) {
 		return Value{}
@@ -107,7 +107,7 @@ func (r *reader) want(name string, kind Kind) Value {
 
 func (r *reader) text(name string) string { return r.want(name, StringKind).String() }
 
-// enter moves from the beginning of an object in the envelope to its first member.
+// enter moves from the beginning of an object in the envelope to its first field.
 func (r *reader) enter(path string) {
 	if r.err == nil {
 		r.pos++
@@ -115,7 +115,7 @@ func (r *reader) enter(path string) {
 	}
 }
 
-// done refuses members of the object that were not read, and returns the first fault.
+// done refuses fields of the object that were not read, and returns the first fault.
 func (r *reader) done() error {
 	if next, ok := r.nextName(); ok {
 		r.unknown(next)
@@ -123,7 +123,7 @@ func (r *reader) done() error {
 	return r.err
 }
 
-// leave is done for an object in the envelope. It moves to the envelope's next member.
+// leave is done for an object in the envelope. It moves to the envelope's next field.
 func (r *reader) leave() {
 	if r.done() == nil {
 		r.path = ""
@@ -254,7 +254,7 @@ func (e *Envelope) sender(r *reader) {
 	r.leave()
 }
 
-// signature reads the value of the member signature. If it is null or its value is malformed, e.Signature stays nil.
+// signature reads the value of the field signature. If it is null or its value is malformed, e.Signature stays nil.
 func (e *Envelope) signature(r *reader) {
 	switch kind := r.kind(); {
 	case kind == NullKind:

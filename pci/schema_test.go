@@ -53,13 +53,13 @@ func TestSchema(t *testing.T) {
 		{"version as a number", `"version":"1.0.0"`, `"version":1.0`, refused},
 		{"version missing", `,"version":"1.0.0"`, ``, refused},
 		{"version null", `"version":"1.0.0"`, `"version":null`, refused},
-		{"unknown member first", `{"envelope_id"`, `{"a":1,"envelope_id"`, refused},
-		{"unknown member in the middle", `"nonce":`, `"next":1,"nonce":`, refused},
-		{"unknown member last", `"version":"1.0.0"`, `"version":"1.0.0","version2":1`, refused},
-		{"unknown member with an escape", `"version":"1.0.0"`, `"version":"1.0.0","é":1`, refused},
+		{"unknown field first", `{"envelope_id"`, `{"a":1,"envelope_id"`, refused},
+		{"unknown field in the middle", `"nonce":`, `"next":1,"nonce":`, refused},
+		{"unknown field last", `"version":"1.0.0"`, `"version":"1.0.0","version2":1`, refused},
+		{"unknown field with an escape", `"version":"1.0.0"`, `"version":"1.0.0","é":1`, refused},
 		{"name in another case", `"nonce":`, `"Nonce":`, refused},
 		{"name by escapes", `"nonce":`, `"\u006eonce":`, allowed},
-		{"duplicate member", `"version":"1.0.0"`, `"version":"1.0.0","version":"1.0.0"`, refused},
+		{"duplicate field", `"version":"1.0.0"`, `"version":"1.0.0","version":"1.0.0"`, refused},
 		{"duplicate in data", data, `"data":{"a":1,"a":1}`, refused},
 
 		{"UUID in upper case", id, strings.ToUpper(id), allowed},
@@ -309,13 +309,13 @@ func TestDecodeCanonicalRefusesOtherForms(t *testing.T) {
 	}
 
 	for name, other := range map[string]string{
-		"a space at the end":   wire + " ",
-		"a space inside":       change(t, wire, `"nonce":`, `"nonce": `),
-		"an escape":            change(t, wire, `"agent-0"`, `"\u0061gent-0"`),
-		"an escaped slash":     change(t, wire, `"agent-0"`, `"agent\/0"`),
-		"a raw letter":         change(t, wire, `"agent-0"`, `"é"`),
-		"upper-case hex":       change(t, wire, `"agent-0"`, `"\u00E9"`),
-		"members out of order": change(t, change(t, wire, `,"version":"1.0.0"`, ``), `{"envelope_id"`, `{"version":"1.0.0","envelope_id"`),
+		"a space at the end":  wire + " ",
+		"a space inside":      change(t, wire, `"nonce":`, `"nonce": `),
+		"an escape":           change(t, wire, `"agent-0"`, `"\u0061gent-0"`),
+		"an escaped slash":    change(t, wire, `"agent-0"`, `"agent\/0"`),
+		"a raw letter":        change(t, wire, `"agent-0"`, `"é"`),
+		"upper-case hex":      change(t, wire, `"agent-0"`, `"\u00E9"`),
+		"fields out of order": change(t, change(t, wire, `,"version":"1.0.0"`, ``), `{"envelope_id"`, `{"version":"1.0.0","envelope_id"`),
 	} {
 		if _, err := DecodeCanonical([]byte(other)); CodeOf(err) != RejectSchema {
 			t.Errorf("%s: %v", name, err)

@@ -82,7 +82,7 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 	return e, nil
 }
 
-// assemble appends the member signature and the second part of a canonical form to the first part.
+// assemble appends the field signature and the second part of a canonical form to the first part.
 func assemble(text []byte, signature [64]byte, after []byte) []byte {
 	text = append(text, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
 	text = append(text, `,"signed_fields":`+signedFields+`,"value":"`...)
@@ -91,7 +91,7 @@ func assemble(text []byte, signature [64]byte, after []byte) []byte {
 	return append(text, after...)
 }
 
-// canonical returns the canonical form in two parts. The member signature belongs between them.
+// canonical returns the canonical form in two parts. The field signature belongs between them.
 func (d Draft) canonical(publicKey [32]byte) (before, after []byte) {
 	b := make([]byte, 0, 1024+len(d.Data.text))
 	b = AppendString(append(b, `{"envelope_id":`...), d.EnvelopeID)

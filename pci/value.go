@@ -42,8 +42,8 @@ type Value struct {
 	text string // canonical; "" for null
 }
 
-// Member is one member of an object.
-type Member struct {
+// Field is one field of an object.
+type Field struct {
 	Name  string
 	Value Value
 }
@@ -122,31 +122,31 @@ func (v Value) Elems() []Value {
 	return elems
 }
 
-// Members returns the members of an object, sorted by the code points of their names, and nil for other values.
-func (v Value) Members() []Member { return v.AppendMembers(nil) }
+// Fields returns the fields of an object, sorted by the code points of their names, and nil for other values.
+func (v Value) Fields() []Field { return v.AppendFields(nil) }
 
-// AppendMembers appends the result of [Value.Members].
-func (v Value) AppendMembers(members []Member) []Member {
+// AppendFields appends the result of [Value.Fields].
+func (v Value) AppendFields(fields []Field) []Field {
 	for c := v.cursor(); c.next(); {
-		members = append(members, Member{Name: c.name, Value: c.value()})
+		fields = append(fields, Field{Name: c.name, Value: c.value()})
 	}
-	return members
+	return fields
 }
 
-// Get returns the member of an object with a name. ok is false if there is none, or if the value is not an object.
-func (v Value) Get(name string) (member Value, ok bool) {
+// Get returns the field of an object with a name. ok is false if there is none, or if the value is not an object.
+func (v Value) Get(name string) (field Value, ok bool) {
 	for c := v.cursor(); c.next(); {
 		if c.name == name {
 			return c.value(), true
 		}
-		if c.name > name { // members are sorted
+		if c.name > name { // fields are sorted
 			break
 		}
 	}
 	return Value{}, false
 }
 
-// At follows a path of names through nested objects. It returns null if a member is missing.
+// At follows a path of names through nested objects. It returns null if a field is missing.
 func (v Value) At(path ...string) Value {
 	for _, name := range path {
 		v, _ = v.Get(name)
@@ -181,18 +181,18 @@ func (v *Value) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// cursor iterates over the members of an object in canonical text.
+// cursor iterates over the fields of an object in canonical text.
 type cursor struct {
 	text       string
 	pos        int    // of the next name, or of the closing brace
-	name       string // of the current member
+	name       string // of the current field
 	hasEscapes bool   // anywhere in the text
 
-	// The current member is text[start:to], its value text[from:to].
+	// The current field is text[start:to], its value text[from:to].
 	start, from, to int
 }
 
-// cursor returns a cursor before the first member. For a value that is not an object, there are no members.
+// cursor returns a cursor before the first field. For a value that is not an object, there are no fields.
 func (v Value) cursor() cursor {
 	if v.kind != ObjectKind {
 		return cursor{text: "{}", pos: 1}

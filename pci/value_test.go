@@ -19,14 +19,14 @@ func parse(t *testing.T, text string) Value {
 
 func TestValueReads(t *testing.T) {
 	v := parse(t, `{"s":"a\n\u00e9\ud83d\ude00\\\"","n":1.50,"i":-7,"t":true,"f":false,"z":null,"a":[1,[2,"]"],{"k":"}"},""],"o":{"\"q\\":1}}`)
-	if v.Kind() != ObjectKind || len(v.Members()) != 8 {
-		t.Fatalf("%v with %d members", v.Kind(), len(v.Members()))
+	if v.Kind() != ObjectKind || len(v.Fields()) != 8 {
+		t.Fatalf("%v with %d fields", v.Kind(), len(v.Fields()))
 	}
 
 	get := func(name string) Value {
 		m, ok := v.Get(name)
 		if !ok {
-			t.Fatalf("no member %s", name)
+			t.Fatalf("no field %s", name)
 		}
 		return m
 	}
@@ -53,8 +53,8 @@ func TestValueReads(t *testing.T) {
 	if len(elems) != 4 || elems[1].Elems()[1].String() != "]" || elems[3].Kind() != StringKind {
 		t.Errorf("elements %v", elems)
 	}
-	if m := get("o").Members(); len(m) != 1 || m[0].Name != `"q\` {
-		t.Errorf("members %v", m)
+	if m := get("o").Fields(); len(m) != 1 || m[0].Name != `"q\` {
+		t.Errorf("fields %v", m)
 	}
 	if _, ok := get("o").Get(`"q\`); !ok {
 		t.Error("a name with escapes is not found")
@@ -63,7 +63,7 @@ func TestValueReads(t *testing.T) {
 		t.Error("a name is found by its escaped form")
 	}
 	if _, ok := v.Get("none"); ok {
-		t.Error("a member is found that is not there")
+		t.Error("a field is found that is not there")
 	}
 }
 
@@ -89,11 +89,11 @@ func TestValueOfAnotherKind(t *testing.T) {
 			}
 		}
 
-		if v.Elems() != nil || v.Members() != nil {
-			t.Errorf("%s has elements or members", text)
+		if v.Elems() != nil || v.Fields() != nil {
+			t.Errorf("%s has elements or fields", text)
 		}
 		if _, ok := v.Get("a"); ok {
-			t.Errorf("%s has a member", text)
+			t.Errorf("%s has a field", text)
 		}
 	}
 

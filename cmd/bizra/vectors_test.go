@@ -231,7 +231,7 @@ func (f *forger) statesAndTexts() {
 	open := func(session string, change func(*detached.Digest)) fsm.Receipt {
 		d := must(text.Digest())
 		change(&d)
-		return r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Members()}, ""))
+		return r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Fields()}, ""))
 	}
 	opened := open("s1", func(*detached.Digest) {})
 	longer := open("s2", func(d *detached.Digest) { d.Length++ })

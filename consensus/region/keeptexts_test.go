@@ -67,7 +67,7 @@ func TestARepeatStoresATextAtMostOnce(t *testing.T) {
 		operator.NowMillis = time.Now().UnixMilli()
 		agent := c.fed.Agent(name, operator.NowMillis)
 		c.commit(leader, operator.Register("a", agent))
-		data := map[string]any{"region": "a", "session": name, "reason": digest.Members()}
+		data := map[string]any{"region": "a", "session": name, "reason": digest.Fields()}
 		proof := agent.Sign("session.open", data, "")
 		first := c.commit(leader, proof)
 		repeat := c.commit(leader, proof)

@@ -50,7 +50,7 @@ func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, rea
 		c.t.Fatal(err)
 	}
 	agent.NowMillis = time.Now().UnixMilli()
-	env := agent.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Members()}, "")
+	env := agent.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Fields()}, "")
 	return c.commit(n, env, text)
 }
 

@@ -28,7 +28,7 @@ func (c *cast) withText(t *testing.T, text detached.Text) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := c.agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s", "reason": d.Members()}, "")
+	e := c.agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s", "reason": d.Fields()}, "")
 	return detached.Join(e.Canonical(), []detached.Text{text})
 }
 
@@ -90,7 +90,7 @@ func TestAMemoryIsLimitedInBytes(t *testing.T) {
 		for words, wantRefused := range map[string]bool{longest: false, longest + "x": true} {
 			text := detached.Text{Text: words}
 			digest, _ := text.Digest()
-			proof := c.agent.Sign(action.MemoryStore, map[string]any{"text": digest.Members()}, "")
+			proof := c.agent.Sign(action.MemoryStore, map[string]any{"text": digest.Fields()}, "")
 			raw := detached.Join(proof.Canonical(), []detached.Text{text})
 
 			got, err := c.queues[0].Submit(t.Context(), [][]byte{raw})

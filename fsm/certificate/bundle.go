@@ -63,7 +63,7 @@ func Include(v ledger.View, index, size int64) (in Included, err error) {
 
 // Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
 func (b *Bundle) Marshal() ([]byte, error) {
-	data := b.Chain().appendMembers([]byte("{"))
+	data := b.Chain().appendFields([]byte("{"))
 	data = append(data, `,"entry":`...)
 	data = append(data, b.Entry.Data...)
 	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
@@ -87,7 +87,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	return data, nil
 }
 
-func (c *AnchorChain) appendMembers(data []byte) []byte {
+func (c *AnchorChain) appendFields(data []byte) []byte {
 	if len(c.Anchors) > 0 {
 		data = append(data, `"anchors":[`...)
 		for _, in := range c.Anchors {
@@ -129,7 +129,7 @@ func appendPath(text []byte, path []ledger.Hash) []byte {
 	return append(text, ']')
 }
 
-// ParseBundle parses a bundle. White space and the order of members are free. It verifies nothing, see [VerifyBundle].
+// ParseBundle parses a bundle. White space and the order of fields are free. It verifies nothing, see [VerifyBundle].
 // An error wraps [ErrBundle].
 func ParseBundle(text []byte) (*Bundle, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
@@ -178,22 +178,22 @@ func readChain(o *pci.Object) *AnchorChain {
 	}
 
 	if len(c.Anchors) == 0 {
-		o.Fault("member anchors is left out if it is empty")
+		o.Fault("field anchors is left out if it is empty")
 	}
 	return c
 }
 
-// refuseMinusZero refuses the second spelling of 0, in a member whose text no hash or signature covers.
+// refuseMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
 func refuseMinusZero(o *pci.Object, in pci.Value, name string) {
 	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
-		o.Fault("member %s must be 0, not -0", name)
+		o.Fault("field %s must be 0, not -0", name)
 	}
 }
 
 func readIncluded(root *pci.Object) Included {
 	entry, _ := root.Any("entry")
 	if entry.Kind() != pci.ObjectKind {
-		root.Fault("member entry must be an object")
+		root.Fault("field entry must be an object")
 		return Included{}
 	}
 
@@ -213,7 +213,7 @@ func readPath(o *pci.Object, of string) (path []ledger.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
 		var h ledger.Hash
 		if !pci.DecodeHex(h[:], text) {
-			o.Fault("member %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
+			o.Fault("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
 			break
 		}
 		path = append(path, h)
@@ -225,18 +225,18 @@ func readState(o *pci.Object, index int64) *fsm.SessionProof {
 	p := &fsm.SessionProof{Index: index, Path: readPath(o, "state")}
 	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(fsm.ChunkBytes)))
 	if !ok || len(chunk) != fsm.ChunkBytes {
-		o.Fault("member state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
+		o.Fault("field state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
 	}
 
 	copy(p.Chunk[:], chunk)
 	p.Record, ok = pci.DecodeBase64(o.Text("record", base64.StdEncoding.EncodedLen(RecordBytesMax)))
 	if !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
-		o.Fault("member state.record must be base64 of 1 to %d bytes", RecordBytesMax)
+		o.Fault("field state.record must be base64 of 1 to %d bytes", RecordBytesMax)
 	}
 
 	digits := hex.EncodedLen(len(p.Root))
 	if !pci.DecodeHex(p.Rest[:], o.Text("rest", digits)) || !pci.DecodeHex(p.Root[:], o.Text("root", digits)) {
-		o.Fault("members state.rest and state.root must be 64 lower-case hexadecimal digits")
+		o.Fault("fields state.rest and state.root must be 64 lower-case hexadecimal digits")
 	}
 
 	_ = o.Done()

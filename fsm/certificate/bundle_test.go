@@ -110,7 +110,7 @@ func TestBundleOfRefusalAndEnd(t *testing.T) {
 	r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", "terminated"), active.Head))
 	seal := r.Seal()
 	v := certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, active.Index+1, "").Marshal()), r.Document())
-	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "refused, REJECT_INVARIANT_FAILED (step-not-allowed)") {
+	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "denied, REJECT_INVARIANT_FAILED (step-not-allowed)") {
 		t.Errorf("the bundle of a refused step has %+v, want it valid and naming step-not-allowed", v.Steps)
 	}
 

@@ -73,7 +73,7 @@ func (c *Constitution) Unused(results []Result) []string {
 var errNoCases = errors.New("no cases found: put them into files named *.yaml or *.yml")
 
 // ReadCases reads all files *.yaml and *.yml of a file system, sorted by name. Each file has a list of cases with the
-// members name, expect (allow, ask or deny), effects and, optionally, rule. It is an error if there are no cases. The
+// fields name, expect (allow, ask or deny), effects and, optionally, rule. It is an error if there are no cases. The
 // error is [Problems] if a file has faults.
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
@@ -143,13 +143,13 @@ func parseCases(text []byte) ([]Case, Problems) {
 		if expect != "" {
 			c.Expect = effect.Verdict(expect)
 			if c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
-				parser.fault(m.get("expect"), m.member("expect"), "%q is not a decision: it must be allow, ask or deny",
+				parser.fault(m.get("expect"), m.field("expect"), "%q is not a decision: it must be allow, ask or deny",
 					shortened(expect))
 			}
 		}
 
 		if c.Expect == effect.Allow && c.Rule != "" {
-			parser.fault(m.get("rule"), m.member("rule"), "no rule allows a call: leave the member out")
+			parser.fault(m.get("rule"), m.field("rule"), "no rule allows a call: leave the field out")
 		}
 
 		c.Effects = m.effects()
@@ -161,8 +161,8 @@ func parseCases(text []byte) ([]Case, Problems) {
 
 func (m *mapping) effects() []effect.Effect {
 	var effects []effect.Effect
-	for i, n := range m.r.sequence(m.get("effects"), m.member("effects"), effect.Max) {
-		at := fmt.Sprintf("%s[%d]", m.member("effects"), i)
+	for i, n := range m.r.sequence(m.get("effects"), m.field("effects"), effect.Max) {
+		at := fmt.Sprintf("%s[%d]", m.field("effects"), i)
 		e := m.r.mapping(n, at, "does", "what", "where", "labels", "whole", "lost")
 		if e == nil {
 			continue

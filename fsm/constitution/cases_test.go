@@ -94,9 +94,9 @@ func labelsOf(c *constitution.Constitution) []string {
 func TestReadCasesRefuses(t *testing.T) {
 	const head = "- name: n\n  expect: deny\n  effects: [{does: read, what: files, where: home}]\n"
 	for name, c := range map[string]struct{ text, want string }{
-		"no case":          {"[]", "no cases found"},
-		"no list":          {"name: n", "must be a sequence"},
-		"a missing member": {"- {name: n, expect: deny}", "line 1, column 3: [0].effects: is missing"},
+		"no case":         {"[]", "no cases found"},
+		"no list":         {"name: n", "must be a sequence"},
+		"a missing field": {"- {name: n, expect: deny}", "line 1, column 3: [0].effects: is missing"},
 		"another decision": {
 			strings.Replace(head, "deny", "pass", 1), `"pass" is not a decision: it must be allow, ask or deny`,
 		},
@@ -104,7 +104,7 @@ func TestReadCasesRefuses(t *testing.T) {
 		"an unknown verb": {
 			strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
 		},
-		"an unknown member": {head + "  data: {}\n", "is not known here"},
+		"an unknown field": {head + "  data: {}\n", "is not known here"},
 	} {
 		_, err := constitution.ReadCases(fstest.MapFS{
 			"a.yaml": {Data: []byte(c.text)},

@@ -151,31 +151,31 @@ func (c *Constitution) Digest() [32]byte {
 	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
 }
 
-// Canonical returns the document as canonical JSON. It has every member, including those with default values. Only a
-// rule's match and spending omit members, because an absent member there selects everything or sets no limit.
+// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only a
+// rule's match and spending omit fields, because an absent field there selects everything or sets no limit.
 func (c *Constitution) Canonical() []byte {
-	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Members) {
-		m.Object("breaker", c.Breaker.members)
-		m.Object("composite", c.Composite.members)
-		m.Object("labels", func(m *pci.Members) {
+	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
+		m.Object("breaker", c.Breaker.fields)
+		m.Object("composite", c.Composite.fields)
+		m.Object("labels", func(m *pci.Fields) {
 			for _, label := range slices.Sorted(maps.Keys(c.Labels)) {
 				writeTexts(m, label, c.Labels[label])
 			}
 		})
 
-		m.Object("limits", c.Limits.members)
+		m.Object("limits", c.Limits.fields)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
 		if c.Spending != (budget.Limits{}) {
 			m.Object("spending", c.writeSpending)
 		}
 
-		m.Object("thresholds", c.Thresholds.members)
+		m.Object("thresholds", c.Thresholds.fields)
 		version := int64(Version)
 		m.Int("version", &version)
 	})
 }
 
-func (b *Breaker) members(m *pci.Members) {
+func (b *Breaker) fields(m *pci.Fields) {
 	m.Int("after", &b.After)
 	m.Int("mute_after", &b.MuteAfter)
 	m.Float("mute_below", &b.MuteBelow)
@@ -187,9 +187,9 @@ func (b *Breaker) members(m *pci.Members) {
 	m.Int("throttled_per_minute", &b.ThrottledPerMinute)
 }
 
-func (c *Composite) members(m *pci.Members) {
+func (c *Composite) fields(m *pci.Fields) {
 	m.Text("rule", &c.Rule, NameBytesMax)
-	m.Object("weights", func(m *pci.Members) {
+	m.Object("weights", func(m *pci.Fields) {
 		m.Float("accountability", &c.Weights.Accountability)
 		m.Float("ethics", &c.Weights.Ethics)
 		m.Float("fidelity", &c.Weights.Fidelity)
@@ -197,7 +197,7 @@ func (c *Composite) members(m *pci.Members) {
 	})
 }
 
-func (l *Limits) members(m *pci.Members) {
+func (l *Limits) fields(m *pci.Fields) {
 	m.Int("bytes_per_day", &l.BytesPerDay)
 	m.Int("bytes_per_minute", &l.BytesPerMinute)
 	m.Bool("open_registration", &l.OpenRegistration)
@@ -207,7 +207,7 @@ func (l *Limits) members(m *pci.Members) {
 	m.Int("state_mismatches_per_minute", &l.StateMismatchesPerMinute)
 }
 
-func (t *Thresholds) members(m *pci.Members) {
+func (t *Thresholds) fields(m *pci.Fields) {
 	m.Float("fate_min", &t.FateMin)
 	m.Float("ihsan_min", &t.IhsanMin)
 	m.Int("measured_after", &t.MeasuredAfter)
@@ -218,8 +218,8 @@ func (t *Thresholds) members(m *pci.Members) {
 }
 
 // writeRule writes the decision first, because both "ask" and "deny" sort before "message".
-func writeRule(r *effect.Rule, m *pci.Members) {
-	m.Object(string(r.Decision), func(m *pci.Members) {
+func writeRule(r *effect.Rule, m *pci.Fields) {
+	m.Object(string(r.Decision), func(m *pci.Fields) {
 		writeValues(m, "does", effect.Strings(r.Match.Does))
 		writeValues(m, "label", r.Match.Label)
 		writeFlag(m, "lost", r.Match.Lost)
@@ -234,18 +234,18 @@ func writeRule(r *effect.Rule, m *pci.Members) {
 }
 
 // writeTexts writes texts in sorted order, because their order has no meaning.
-func writeTexts(m *pci.Members, name string, texts []string) {
+func writeTexts(m *pci.Fields, name string, texts []string) {
 	sorted := slices.Sorted(slices.Values(texts))
 	m.Texts(name, &sorted, PatternsMax, PatternBytesMax)
 }
 
-func writeValues(m *pci.Members, name string, values []string) {
+func writeValues(m *pci.Fields, name string, values []string) {
 	if len(values) > 0 {
 		writeTexts(m, name, values)
 	}
 }
 
-func writeFlag(m *pci.Members, name string, set bool) {
+func writeFlag(m *pci.Fields, name string, set bool) {
 	if set {
 		m.Bool(name, &set)
 	}

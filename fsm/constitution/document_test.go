@@ -265,16 +265,16 @@ func TestParseCanonical(t *testing.T) {
 	}
 
 	for name, other := range map[string]string{
-		"missing member": strings.Replace(string(text), `"open_registration":false,`, "", 1),
-		"other number":   strings.Replace(string(text), `"ihsan_min":0.95,`, `"ihsan_min":0.950,`, 1),
-		"not sorted":     strings.Replace(string(text), `"where":["home","project",`, `"where":["project","home",`, 1),
-		"no list":        strings.Replace(string(text), `"does":["delete"]`, `"does":"delete"`, 1),
-		"unknown member": strings.Replace(string(text), `"version":3`, `"version":3,"x":1`, 1),
-		"version":        strings.Replace(string(text), `"version":3`, `"version":2`, 1),
-		"bad rule":       strings.Replace(string(text), `"does":["delete"]`, `"does":["paint"]`, 1),
-		"duplicate":      strings.Replace(string(text), `"version":3`, `"version":3,"version":3`, 1),
-		"no object":      `[]`,
-		"no JSON":        `{`,
+		"missing field": strings.Replace(string(text), `"open_registration":false,`, "", 1),
+		"other number":  strings.Replace(string(text), `"ihsan_min":0.95,`, `"ihsan_min":0.950,`, 1),
+		"not sorted":    strings.Replace(string(text), `"where":["home","project",`, `"where":["project","home",`, 1),
+		"no list":       strings.Replace(string(text), `"does":["delete"]`, `"does":"delete"`, 1),
+		"unknown field": strings.Replace(string(text), `"version":3`, `"version":3,"x":1`, 1),
+		"version":       strings.Replace(string(text), `"version":3`, `"version":2`, 1),
+		"bad rule":      strings.Replace(string(text), `"does":["delete"]`, `"does":["paint"]`, 1),
+		"duplicate":     strings.Replace(string(text), `"version":3`, `"version":3,"version":3`, 1),
+		"no object":     `[]`,
+		"no JSON":       `{`,
 	} {
 		if other == string(text) {
 			t.Fatalf("%s: nothing was changed", name)

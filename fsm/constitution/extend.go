@@ -8,7 +8,7 @@ import (
 )
 
 // extended returns the constitution that a document adds to with "extends: default", or nil. Only documents that people
-// write have this member: the canonical form has all rules.
+// write have this field: the canonical form has all rules.
 func (r *reader) extended(root *node) *Constitution {
 	at := (&mapping{r, root, ""}).get("extends")
 	if at == nil {

@@ -11,7 +11,7 @@ import (
 type Problem struct {
 	Line    int    `json:"line"` // from 1; 0 if the document is JSON and has no positions
 	Column  int    `json:"column"`
-	Path    string `json:"path"` // the member, such as rules[3].deny.does; empty for the whole document
+	Path    string `json:"path"` // the field, such as rules[3].deny.does; empty for the whole document
 	Message string `json:"message"`
 }
 

@@ -70,7 +70,7 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 	if len(problems) == 0 && !bytes.Equal(c.Canonical(), v.AppendCanonical(nil)) {
 		problems = Problems{
 			{
-				Message: "not in canonical form: members are missing or out of order, or numbers are not written as this program writes them",
+				Message: "not in canonical form: fields are missing or out of order, or numbers are not written as this program writes them",
 			},
 		}
 	}
@@ -269,7 +269,7 @@ type mapping struct {
 	path string
 }
 
-// mapping checks that a node is a mapping. If known names are given, it reports other members. It returns nil if the
+// mapping checks that a node is a mapping. If known names are given, it reports other fields. It returns nil if the
 // node is absent or not a mapping.
 func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 	if n == nil {
@@ -282,7 +282,7 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 		r.fault(n, path, "must be a mapping, not %s", n.what())
 		return nil
 	case n.kind != mapNode:
-		r.fault(n, path, "must be a mapping with the members %s, not %s", strings.Join(known, ", "), n.what())
+		r.fault(n, path, "must be a mapping with the fields %s, not %s", strings.Join(known, ", "), n.what())
 		return nil
 	case len(known) == 0:
 		return m
@@ -290,7 +290,7 @@ func (r *reader) mapping(n *node, path string, known ...string) *mapping {
 
 	for _, name := range n.names {
 		if !slices.Contains(known, name.text) {
-			r.fault(name, m.member(shortened(name.text)), "is not known here: the members are %s",
+			r.fault(name, m.field(shortened(name.text)), "is not known here: the fields are %s",
 				strings.Join(known, ", "))
 		}
 	}
@@ -313,7 +313,7 @@ func (r *reader) sequence(n *node, path string, countMax int) []*node {
 	return n.values
 }
 
-func (m *mapping) member(name string) string {
+func (m *mapping) field(name string) string {
 	if m.path == "" {
 		return name
 	}
@@ -329,11 +329,11 @@ func (m *mapping) get(name string) *node {
 	return nil
 }
 
-// required reports missing members and returns the first of the named ones.
+// required reports missing fields and returns the first of the named ones.
 func (m *mapping) required(names ...string) (first *node) {
 	for _, name := range names {
 		if m.get(name) == nil {
-			m.r.fault(m.n, m.member(name), "is missing")
+			m.r.fault(m.n, m.field(name), "is missing")
 		}
 	}
 	return m.get(names[0])
@@ -341,7 +341,7 @@ func (m *mapping) required(names ...string) (first *node) {
 
 func (m *mapping) text(name string, to *string, bytesMax int) {
 	if n := m.get(name); n != nil {
-		m.r.text(n, m.member(name), to, bytesMax)
+		m.r.text(n, m.field(name), to, bytesMax)
 	}
 }
 
@@ -377,12 +377,12 @@ func (m *mapping) texts(name string, countMax, bytesMax int) []string {
 	}
 
 	if len(n.values) == 0 {
-		m.r.fault(n, m.member(name), "is empty: name something, or leave the member out")
+		m.r.fault(n, m.field(name), "is empty: name something, or leave the field out")
 	}
 
 	texts := make([]string, 0, len(n.values))
-	for i, v := range m.r.sequence(n, m.member(name), countMax) {
-		path := fmt.Sprintf("%s[%d]", m.member(name), i)
+	for i, v := range m.r.sequence(n, m.field(name), countMax) {
+		path := fmt.Sprintf("%s[%d]", m.field(name), i)
 		var one string
 		m.r.text(v, path, &one, bytesMax)
 		if slices.Contains(texts, one) {
@@ -403,11 +403,11 @@ func (m *mapping) int(name string, to *int64, low, high int64) {
 
 	v, err := strconv.ParseInt(strings.ReplaceAll(n.text, "_", ""), 10, 64)
 	if n.kind != scalarNode || err != nil {
-		m.r.fault(n, m.member(name), "must be a whole number, not %s", n.what())
+		m.r.fault(n, m.field(name), "must be a whole number, not %s", n.what())
 		return
 	}
 	if v < low || v > high {
-		m.r.fault(n, m.member(name), "is %d: it must be from %d to %d", v, low, high)
+		m.r.fault(n, m.field(name), "is %d: it must be from %d to %d", v, low, high)
 		return
 	}
 	*to = v
@@ -424,11 +424,11 @@ func (m *mapping) float(name string, to *float64, high float64) {
 
 	v, err := strconv.ParseFloat(n.text, 64)
 	if n.kind != scalarNode || err != nil || !floatPattern.MatchString(n.text) {
-		m.r.fault(n, m.member(name), "must be a number, not %s", n.what())
+		m.r.fault(n, m.field(name), "must be a number, not %s", n.what())
 		return
 	}
 	if !(v >= 0 && v <= high) {
-		m.r.fault(n, m.member(name), "is %s: it must be from 0 to %v", n.text, high)
+		m.r.fault(n, m.field(name), "is %s: it must be from 0 to %v", n.text, high)
 		return
 	}
 	*to = v + 0 // turns -0 into 0, because -0 has another canonical form
@@ -442,7 +442,7 @@ func (m *mapping) set(name string, to *bool) {
 	}
 	*to = n.kind == scalarNode && n.text == "true"
 	if !*to {
-		m.r.fault(n, m.member(name), "must be true, not %s: without the member, both match", n.what())
+		m.r.fault(n, m.field(name), "must be true, not %s: without the field, both match", n.what())
 	}
 }
 
@@ -454,7 +454,7 @@ func (m *mapping) bool(name string, to *bool) {
 
 	isBool := n.text == "true" || n.text == "false"
 	if n.kind != scalarNode || !isBool {
-		m.r.fault(n, m.member(name), "must be true or false, not %s", n.what())
+		m.r.fault(n, m.field(name), "must be true or false, not %s", n.what())
 		return
 	}
 	*to = n.text == "true"

@@ -15,14 +15,14 @@ func (r *reader) readLabels(n *node) map[string][]string {
 		return nil
 	}
 	if len(n.names) > LabelsMax {
-		r.fault(n.names[LabelsMax], "labels", "has %d members: at most %d", len(n.names), LabelsMax)
+		r.fault(n.names[LabelsMax], "labels", "has %d fields: at most %d", len(n.names), LabelsMax)
 		return nil
 	}
 
 	labels := make(map[string][]string, len(n.names))
 	for _, name := range n.names {
 		if match := (effect.Match{Label: []string{name.text}}); match.Validate() != nil {
-			r.fault(name, m.member(shortened(name.text)),
+			r.fault(name, m.field(shortened(name.text)),
 				"is not a label: a label has 1 to %d lower-case letters, digits and '-'", effect.LabelBytesMax)
 			continue
 		}
@@ -85,7 +85,7 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		rule.Decision = effect.Ask
 	}
 
-	match := m.r.mapping(n, m.member(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost",
+	match := m.r.mapping(n, m.field(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost",
 		"unless_label")
 	if match == nil {
 		return
@@ -121,7 +121,7 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	match.set("lost", &rule.Match.Lost)
 	for _, label := range rule.Match.Label {
 		if _, defined := labels[label]; !defined {
-			m.r.fault(match.get("label"), match.member("label"), "%q is not defined: give its patterns under labels",
+			m.r.fault(match.get("label"), match.field("label"), "%q is not defined: give its patterns under labels",
 				label)
 		}
 	}

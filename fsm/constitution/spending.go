@@ -31,13 +31,13 @@ func (m *mapping) dollars(name string, cost *int64) {
 	}
 	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
 	if *cost == 0 {
-		m.r.fault(m.get(name), m.member(name),
-			"is %s: it must be at least 0.000001; for no limit, leave the member out", m.get(name).text)
+		m.r.fault(m.get(name), m.field(name),
+			"is %s: it must be at least 0.000001; for no limit, leave the field out", m.get(name).text)
 	}
 }
 
 // writeSpending writes only the limits that are set.
-func (c *Constitution) writeSpending(m *pci.Members) {
+func (c *Constitution) writeSpending(m *pci.Fields) {
 	tokens := func(name string, n int64) {
 		if n != 0 {
 			m.Int(name, &n)

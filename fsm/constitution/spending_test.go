@@ -25,13 +25,13 @@ func TestSpendingLimits(t *testing.T) {
 
 	none, err := constitution.Parse([]byte(head + "{}"))
 	if err != nil || strings.Contains(string(none.Canonical()), `"spending"`) {
-		t.Errorf("a constitution without limits has the member spending, or is refused: %v", err)
+		t.Errorf("a constitution without limits has the field spending, or is refused: %v", err)
 	}
 
 	for text, want := range map[string]string{
 		"{tokens_per_day: 0}":                "must be from 1 to",
 		"{tokens_per_day: 9007199254740992}": "must be from 1 to",
-		"{usd_per_day: 0}":                   "leave the member out",
+		"{usd_per_day: 0}":                   "leave the field out",
 		"{usd_per_day: -1}":                  "must be from 0 to",
 		"{usd_per_day: 1000000001}":          "must be from 0 to",
 		"{usd_per_day: $5}":                  "must be a number",

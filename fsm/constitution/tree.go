@@ -112,14 +112,14 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 	case source.Anchor != "":
 		r.fault(result, path, "anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
 	case source.Style&yaml.TaggedStyle != 0:
-		r.fault(result, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", source.Tag)
+		r.fault(result, path, "tags (%s) are not allowed: leave it out, because the field's type is fixed", source.Tag)
 	}
 
 	switch source.Kind {
 	case yaml.MappingNode:
 		result.kind = mapNode
 		for i := 0; i+1 < len(source.Content); i += 2 {
-			r.readMember(result, source.Content[i], source.Content[i+1], path, depth)
+			r.readField(result, source.Content[i], source.Content[i+1], path, depth)
 		}
 	case yaml.SequenceNode:
 		result.kind = listNode
@@ -139,31 +139,31 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 // emptyNode returns a node that has only the position of y.
 func emptyNode(y *yaml.Node) *node { return &node{at: position{y.Line, y.Column}} }
 
-func (r *reader) readMember(n *node, name, value *yaml.Node, path string, depth int) {
-	member := name.Value
+func (r *reader) readField(n *node, name, value *yaml.Node, path string, depth int) {
+	field := name.Value
 	if path != "" {
-		member = path + "." + member
+		field = path + "." + field
 	}
 
 	switch {
 	case name.Kind != yaml.ScalarNode:
-		r.fault(emptyNode(name), path, "the name of a member must be a plain word")
+		r.fault(emptyNode(name), path, "the name of a field must be a plain word")
 		return
 	case name.Value == "<<" && name.Style == 0:
-		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the members out")
+		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the fields out")
 		return
 	}
 
 	for _, other := range n.names {
 		if other.text == name.Value {
-			r.fault(emptyNode(name), member, "occurs twice: first in line %d", other.at.line)
+			r.fault(emptyNode(name), field, "occurs twice: first in line %d", other.at.line)
 			return
 		}
 	}
 
-	key := r.readYAML(name, member, depth+1)
+	key := r.readYAML(name, field, depth+1)
 	n.names = append(n.names, key)
-	n.values = append(n.values, r.readYAML(value, member, depth+1))
+	n.values = append(n.values, r.readYAML(value, field, depth+1))
 }
 
 // valueNode converts a JSON value. The node has no positions.
@@ -172,7 +172,7 @@ func valueNode(v pci.Value) *node {
 	switch v.Kind() {
 	case pci.ObjectKind:
 		n.kind = mapNode
-		for _, m := range v.Members() {
+		for _, m := range v.Fields() {
 			n.names = append(n.names, &node{kind: textNode, text: m.Name})
 			n.values = append(n.values, valueNode(m.Value))
 		}

@@ -45,11 +45,11 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	if v.Kind() != pci.ObjectKind {
 		return d, false
 	}
-	return digestOf(v.AppendMembers(make([]pci.Member, 0, 3)))
+	return digestOf(v.AppendFields(make([]pci.Field, 0, 3)))
 }
 
 // digestOf reads a digest from the members of an object.
-func digestOf(members []pci.Member) (d Digest, ok bool) {
+func digestOf(members []pci.Field) (d Digest, ok bool) {
 	if len(members) != 3 {
 		return Digest{}, false
 	}
@@ -83,7 +83,7 @@ func appendDigests(found []Digest, v pci.Value) []Digest {
 		return found
 	}
 
-	members := v.AppendMembers(make([]pci.Member, 0, 16))
+	members := v.AppendFields(make([]pci.Field, 0, 16))
 	if d, ok := digestOf(members); ok {
 		return append(found, d)
 	}
@@ -103,8 +103,8 @@ func (d Digest) BytesMax() int64 { return min(d.Length*utf8.UTFMax, TextBytesMax
 // String returns "sha256:" and the hexadecimal digits. Where the state holds a text, it holds this instead.
 func (d Digest) String() string { return "sha256:" + hex.EncodeToString(d.SHA256[:]) }
 
-// Members returns the object that stands in payload.data, for [pci.FromGo].
-func (d Digest) Members() map[string]any {
+// Fields returns the object that stands in payload.data, for [pci.FromGo].
+func (d Digest) Fields() map[string]any {
 	return map[string]any{"sha256": hex.EncodeToString(d.SHA256[:]), "length": d.Length, "entropy": d.Entropy}
 }
 

@@ -212,8 +212,8 @@ func Normalize(effects []Effect) []Effect {
 	return slices.Compact(sorted)
 }
 
-// Members returns the effect as a JSON object for [pci.FromGo]. It omits optional fields that have their zero value.
-func (e Effect) Members() map[string]any {
+// Fields returns the effect as a JSON object for [pci.FromGo]. It omits optional fields that have their zero value.
+func (e Effect) Fields() map[string]any {
 	m := map[string]any{"does": string(e.Does), "what": string(e.What), "where": string(e.Where)}
 	if e.Whole {
 		m["whole"] = true
@@ -227,8 +227,8 @@ func (e Effect) Members() map[string]any {
 	return m
 }
 
-// ReadList reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
-// returns them. It reports faults to the object. A missing member gives nil. An empty array gives an empty slice that
+// ReadList reads the optional field "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
+// returns them. It reports faults to the object. A missing field gives nil. An empty array gives an empty slice that
 // is not nil: the call was examined and has no effects.
 func ReadList(o *pci.Object) []Effect {
 	if !o.Has("effects") {
@@ -240,10 +240,10 @@ func ReadList(o *pci.Object) []Effect {
 	for i, v := range elems {
 		e := readOne(o.Element("effects", v))
 		if err := e.Validate(); err != nil {
-			o.Fault("member effects: element %d: %v", i, err)
+			o.Fault("field effects: element %d: %v", i, err)
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
-			o.Fault("member effects: element %d is out of order or repeated: "+
+			o.Fault("field effects: element %d is out of order or repeated: "+
 				"sort by does, what, where, whole, lost, labels", i)
 		}
 		effects = append(effects, e)
@@ -264,7 +264,7 @@ func readOne(o *pci.Object) Effect {
 	if o.Has("labels") {
 		labels, err := ParseLabels(o.Texts("labels", LabelsMax, LabelBytesMax))
 		if err != nil {
-			o.Fault("member effects: %v", err)
+			o.Fault("field effects: %v", err)
 		}
 		e.Labels = labels
 	}

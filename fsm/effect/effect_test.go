@@ -42,7 +42,7 @@ func TestRead(t *testing.T) {
 		t.Errorf("read %s: got %v, %v; want %v", text, got, err, want)
 	}
 	if got, err := read(t, `{}`); got != nil || err != nil {
-		t.Errorf("without the member: got %v, %v; want nil", got, err)
+		t.Errorf("without the field: got %v, %v; want nil", got, err)
 	}
 	if got, err := read(t, `{"effects":[]}`); got == nil || len(got) != 0 || err != nil {
 		t.Errorf("an empty array: got %v, %v; want an empty list that is not nil", got, err)

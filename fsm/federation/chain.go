@@ -174,7 +174,7 @@ func (d *Document) ChangedRegions(next *Document) []string {
 		if !ok || now.Generation != was.Generation {
 			continue
 		}
-		if !bytes.Equal(pci.AppendObject(nil, was.members), pci.AppendObject(nil, now.members)) {
+		if !bytes.Equal(pci.AppendObject(nil, was.fields), pci.AppendObject(nil, now.fields)) {
 			names = append(names, was.Name)
 		}
 	}

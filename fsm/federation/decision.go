@@ -103,8 +103,8 @@ func (d *Document) CheckDecision(c *Decision) error {
 	return d.CheckQuorum(vote, c.Endorsements)
 }
 
-// Members reads or writes the canonical form.
-func (e *Endorsement) Members(m *pci.Members) {
+// Fields reads or writes the canonical form.
+func (e *Endorsement) Fields(m *pci.Fields) {
 	m.Text("region", &e.Region, nameBytesMax)
 	m.Hex("signature", e.Signature[:])
 }

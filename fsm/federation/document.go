@@ -225,11 +225,11 @@ func (d *Document) Canonical() []byte {
 		return d.form.canonical
 	}
 	constitutionJSON := d.Constitution.Canonical()
-	return pci.AppendObject(nil, func(m *pci.Members) { d.members(m, &constitutionJSON) })
+	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
 }
 
-// members reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
-func (d *Document) members(m *pci.Members, constitutionJSON *[]byte) {
+// fields reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
+func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	m.Raw("constitution", constitutionJSON)
 	format := d.format()
 	m.Int("format", &format)
@@ -243,7 +243,7 @@ func (d *Document) members(m *pci.Members, constitutionJSON *[]byte) {
 		m.Hex("previous", d.Previous[:])
 	}
 
-	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).members)
+	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
 	m.Int("version", &d.Version)
 	if d.format() != format { // the canonical form has the lowest format for its content
 		m.Fault("the document has format %d, not %d: format %d is for documents in which a region has a market",
@@ -256,10 +256,10 @@ func (d *Document) Is(canonical []byte) bool {
 	return d.form != nil && d.form.of == d && bytes.Equal(d.form.canonical, canonical)
 }
 
-// historyMembers reads or writes the fields about a region's earlier keys and ledgers.
-func (r *Region) historyMembers(m *pci.Members) {
+// historyFields reads or writes the fields about a region's earlier keys and ledgers.
+func (r *Region) historyFields(m *pci.Fields) {
 	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
-		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).members)
+		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).fields)
 	}
 	if r.Generation > 0 || m.Has("generation") {
 		m.Int("generation", &r.Generation)
@@ -269,7 +269,7 @@ func (r *Region) historyMembers(m *pci.Members) {
 	}
 
 	if r.Keeps != (Kept{}) || m.Has("keeps") {
-		m.Object("keeps", func(m *pci.Members) {
+		m.Object("keeps", func(m *pci.Fields) {
 			m.Int("entries", &r.Keeps.Entries)
 			m.Hex("root", r.Keeps.Root[:])
 		})
@@ -279,14 +279,14 @@ func (r *Region) historyMembers(m *pci.Members) {
 	}
 }
 
-// members reads or writes a region. An optional field is written if it is set, and read if it is present.
-func (r *Region) members(fields *pci.Members) {
+// fields reads or writes a region. An optional field is written if it is set, and read if it is present.
+func (r *Region) fields(fields *pci.Fields) {
 	fields.Hex("cosign_key", r.CosignKey[:])
-	r.historyMembers(fields)
+	r.historyFields(fields)
 	fields.Hex("log_key", r.LogKey[:])
-	pci.Optional(fields, "market", &r.Market, marketMembers)
+	pci.Optional(fields, "market", &r.Market, marketFields)
 	fields.Text("name", &r.Name, nameBytesMax)
-	keyMembers(fields, "operators", &r.Operators, OperatorsMax)
+	keyFields(fields, "operators", &r.Operators, OperatorsMax)
 	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
 		fields.Int("operators_needed", &r.OperatorsNeeded)
 		if r.OperatorsNeeded < 2 {
@@ -298,17 +298,17 @@ func (r *Region) members(fields *pci.Members) {
 		fields.Hex("recovery_key", r.RecoveryKey[:])
 	}
 	if len(r.Retired) > 0 || fields.Has("retired") {
-		keyMembers(fields, "retired", &r.Retired, RetiredMax)
+		keyFields(fields, "retired", &r.Retired, RetiredMax)
 		if len(r.Retired) == 0 {
 			fields.Fault("retired is left out if it is empty")
 		}
 	}
 
-	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).members)
+	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
 }
 
-// keyMembers reads or writes an array of at most countMax keys.
-func keyMembers(m *pci.Members, name string, keys *[]Key, countMax int) {
+// keyFields reads or writes an array of at most countMax keys.
+func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 	var texts []string
 	for _, k := range *keys {
 		texts = append(texts, k.String())
@@ -328,12 +328,12 @@ func keyMembers(m *pci.Members, name string, keys *[]Key, countMax int) {
 	}
 }
 
-func (f *FormerKey) members(m *pci.Members) {
+func (f *FormerKey) fields(m *pci.Fields) {
 	m.Hex("key", f.Key[:])
 	m.Int("until", &f.Until)
 }
 
-func (v *Voter) members(m *pci.Members) {
+func (v *Voter) fields(m *pci.Fields) {
 	if m.Has("addresses") {
 		v.Addresses = []string{} // not nil, because the state would encode that differently
 	}
@@ -353,7 +353,7 @@ func Parse(text []byte) (*Document, error) {
 	d := &Document{}
 	var constitutionJSON []byte
 	o := pci.ReadObject(v)
-	o.Read(func(m *pci.Members) { d.members(m, &constitutionJSON) })
+	o.Read(func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}

@@ -10,14 +10,14 @@ import (
 // exactMax is the largest whole number that every JSON parser reads exactly.
 const exactMax = 1 << 53
 
-// marketMembers reads or writes the rules of a region's market. A resource without capacity has no member.
-func marketMembers(rules *market.Rules, m *pci.Members) {
-	m.Object("resources", func(m *pci.Members) {
+// marketFields reads or writes the rules of a region's market. A resource without capacity has no member.
+func marketFields(rules *market.Rules, m *pci.Fields) {
+	m.Object("resources", func(m *pci.Fields) {
 		for _, r := range market.ResourcesByName() {
 			if rules.Capacity[r] == 0 && !m.Has(r.String()) {
 				continue
 			}
-			m.Object(r.String(), func(m *pci.Members) {
+			m.Object(r.String(), func(m *pci.Fields) {
 				m.Int("capacity", &rules.Capacity[r])
 				m.Int("price_micro", &rules.UnitPrice[r])
 				if rules.Capacity[r] == 0 {

@@ -45,7 +45,7 @@ const clockSkewMillis = 5 * 60_000
 // the proof's data without the member cosigners.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	plain := []byte("{")
-	for _, m := range data.Members() { // in canonical order
+	for _, m := range data.Fields() { // in canonical order
 		if m.Name == cosignersMember {
 			continue
 		}
@@ -67,13 +67,13 @@ func ReadCosigners(o *pci.Object) *Cosigners {
 		return nil
 	}
 	c := &Cosigners{}
-	o.Object(cosignersMember).Read(c.members)
+	o.Object(cosignersMember).Read(c.fields)
 	return c
 }
 
-func (c *Cosigners) members(m *pci.Members) {
+func (c *Cosigners) fields(m *pci.Fields) {
 	m.Int("at", &c.AtMillis)
-	pci.List(m, "signatures", &c.Signatures, OperatorsMax, func(s *OperatorSignature, m *pci.Members) {
+	pci.List(m, "signatures", &c.Signatures, OperatorsMax, func(s *OperatorSignature, m *pci.Fields) {
 		m.Hex("operator", s.Operator[:])
 		m.Hex("signature", s.Signature[:])
 	})
@@ -98,7 +98,7 @@ func (d *Document) Cosign(region, action string, data map[string]any, c *Cosigne
 		c.Signatures = append(c.Signatures, OperatorSignature{Operator: key.Public(), Signature: signature})
 	}
 
-	data[cosignersMember], err = pci.Parse(pci.AppendObject(nil, c.members), pci.Limits{})
+	data[cosignersMember], err = pci.Parse(pci.AppendObject(nil, c.fields), pci.Limits{})
 	return err
 }
 

@@ -20,15 +20,15 @@ const (
 	tradeLicensesMax = 2 * market.LicensesMax
 )
 
-// Members reads or writes the outcome of an entry of kind proof. In a region without a market, it has no members about
+// Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no members about
 // one.
-func (p *Proof) Members(m *pci.Members) {
-	pci.Nullable(m, "agent", &p.Agent, (*AgentStatus).members)
-	pci.Optional(m, "beyond", &p.Beyond, func(b *Beyond, m *pci.Members) {
+func (p *Proof) Fields(m *pci.Fields) {
+	pci.Nullable(m, "agent", &p.Agent, (*AgentStatus).fields)
+	pci.Optional(m, "beyond", &p.Beyond, func(b *Beyond, m *pci.Fields) {
 		m.Int("limit", &b.Limit)
 		m.Int("value", &b.Value)
 	})
-	pci.Nullable(m, "budget", &p.Budget, (*Budget).members)
+	pci.Nullable(m, "budget", &p.Budget, (*Budget).fields)
 	code := int64(p.Code)
 	m.Int("code", &code)
 	if code < 0 || code > 104 {
@@ -37,19 +37,19 @@ func (p *Proof) Members(m *pci.Members) {
 	}
 
 	p.Code = pci.Code(code)
-	pci.Nullable(m, "fate", &p.Fate, scoreDecisionMembers)
+	pci.Nullable(m, "fate", &p.Fate, scoreDecisionFields)
 	m.Text("head", &p.Head, hashTextBytes)
-	pci.Optional(m, "market", &p.Market, (*Trade).members)
-	pci.Nullable(m, "ntu", &p.NTU, ntuMembers)
+	pci.Optional(m, "market", &p.Market, (*Trade).fields)
+	pci.Nullable(m, "ntu", &p.NTU, ntuFields)
 	m.Text("reason", &p.Reason, reasonMax)
 	m.Text("record", &p.Record, hashTextBytes)
-	pci.Nullable(m, "ruling", &p.Ruling, (*RuleDecision).members)
+	pci.Nullable(m, "ruling", &p.Ruling, (*RuleDecision).fields)
 	m.Text("session", &p.Session, session.IDBytesMax)
 	m.Text("state", &p.State, nameMax)
-	pci.Optional(m, "unlicensed", &p.Unlicensed, (*Unlicensed).members)
+	pci.Optional(m, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 }
 
-func (s *AgentStatus) members(m *pci.Members) {
+func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
 	m.Float("claim_max", &s.ClaimMax)
 	m.Int("enough_at", (*int64)(&s.EnoughFrom))
@@ -59,9 +59,9 @@ func (s *AgentStatus) members(m *pci.Members) {
 	m.Int("until", (*int64)(&s.Until))
 }
 
-func (b *Budget) members(m *pci.Members) {
-	pci.Nullable(m, "allocated", &b.Allocated, allocationMembers)
-	m.Object("left", func(m *pci.Members) {
+func (b *Budget) fields(m *pci.Fields) {
+	pci.Nullable(m, "allocated", &b.Allocated, allocationFields)
+	m.Object("left", func(m *pci.Fields) {
 		m.Int("depth", &b.Left.Depth)
 		m.Int("iterations", &b.Left.Iterations)
 		m.Int("time_ms", &b.Left.TimeMillis)
@@ -69,7 +69,7 @@ func (b *Budget) members(m *pci.Members) {
 		m.Int("tracks", &b.Left.Tracks)
 	})
 
-	pci.Nullable(m, "over", &b.Over, func(o *BudgetOver, m *pci.Members) {
+	pci.Nullable(m, "over", &b.Over, func(o *BudgetOver, m *pci.Fields) {
 		m.Int("asked", &o.Asked)
 		m.Int("left", &o.Left)
 		m.Text("part", &o.Part, nameMax)
@@ -79,7 +79,7 @@ func (b *Budget) members(m *pci.Members) {
 	m.Token("tier", &b.Tier)
 }
 
-func allocationMembers(a *budget.Allocation, m *pci.Members) {
+func allocationFields(a *budget.Allocation, m *pci.Fields) {
 	m.Float("complexity", &a.Complexity)
 	m.Float("confidence", &a.Confidence)
 	m.Int("depth", &a.Depth)
@@ -96,9 +96,9 @@ func allocationMembers(a *budget.Allocation, m *pci.Members) {
 	m.Int("tracks", &a.Tracks)
 }
 
-func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
+func scoreDecisionFields(v *fate.ScoreDecision, m *pci.Fields) {
 	m.Float("composite", &v.Composite)
-	pci.List(m, "gaps", &v.Gaps, gapsMax, func(g *fate.Gap, m *pci.Members) {
+	pci.List(m, "gaps", &v.Gaps, gapsMax, func(g *fate.Gap, m *pci.Fields) {
 		m.Float("composite", &g.Composite)
 		m.Token("dimension", &g.Dimension)
 		m.Float("gain", &g.Gain)
@@ -110,7 +110,7 @@ func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 	})
 
 	m.Bool("passed", &v.Passed)
-	m.Object("scores", func(m *pci.Members) {
+	m.Object("scores", func(m *pci.Fields) {
 		m.Float("accountability", &v.Scores.Accountability)
 		m.Float("ethics", &v.Scores.Ethics)
 		m.Float("fidelity", &v.Scores.Fidelity)
@@ -121,34 +121,34 @@ func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 	m.Token("weakest", &v.Weakest)
 }
 
-func ntuMembers(s *ntu.State, m *pci.Members) {
+func ntuFields(s *ntu.State, m *pci.Fields) {
 	m.Float("belief", &s.Belief)
 	m.Float("entropy", &s.Entropy)
 	m.Float("potential", &s.Potential)
 }
 
-func (r *RuleDecision) members(m *pci.Members) {
+func (r *RuleDecision) fields(m *pci.Fields) {
 	m.Text("approval", &r.Approval, nameMax)
 	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
 	m.Text("decision", (*string)(&r.Verdict), nameMax)
-	m.Object("effect", func(m *pci.Members) { EffectMembers(&r.Effect, m) })
+	m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
 	if err := r.Effect.Validate(); err != nil {
 		m.Fault("outcome.ruling.effect: %v", err)
 	}
 	m.Text("rule", &r.Rule, reasonMax)
 }
 
-// EffectMembers reads or writes an effect in an outcome. Unlike an effect in a proof, it has every member.
-func EffectMembers(e *effect.Effect, m *pci.Members) {
+// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every member.
+func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), nameMax)
-	labelsMember(&e.Labels, m)
+	labelsField(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
 	m.Text("what", (*string)(&e.What), nameMax)
 	m.Text("where", (*string)(&e.Where), nameMax)
 	m.Bool("whole", &e.Whole)
 }
 
-func labelsMember(labels *effect.Labels, m *pci.Members) {
+func labelsField(labels *effect.Labels, m *pci.Fields) {
 	names := labels.Names()
 	m.Texts("labels", &names, effect.LabelsMax, effect.LabelBytesMax)
 	if !m.Has("labels") { // m writes
@@ -162,7 +162,7 @@ func labelsMember(labels *effect.Labels, m *pci.Members) {
 	*labels = read
 }
 
-func (t *Trade) members(m *pci.Members) {
+func (t *Trade) fields(m *pci.Fields) {
 	m.Ints("lapsed", &t.Lapsed, tradeLicensesMax)
 	m.NullableInt("license", &t.License)
 	m.Int("paid_micro", &t.Paid)
@@ -170,15 +170,15 @@ func (t *Trade) members(m *pci.Members) {
 	m.Int("tax_micro", &t.Tax)
 }
 
-func (u *Unlicensed) members(m *pci.Members) {
+func (u *Unlicensed) fields(m *pci.Fields) {
 	m.Int("asked", &u.Asked)
 	m.Int("held", &u.Held)
 	m.Text("owner", &u.Owner, pci.AgentIDBytesMax)
 	m.Token("resource", &u.Resource)
 }
 
-// Members reads or writes the outcome of an entry of kind epoch.
-func (e *Epoch) Members(m *pci.Members) {
+// Fields reads or writes the outcome of an entry of kind epoch.
+func (e *Epoch) Fields(m *pci.Fields) {
 	m.Int("cap_micro", &e.Cap)
 	m.Int("declared_micro", &e.Declared)
 	m.Int("each_micro", &e.Each)

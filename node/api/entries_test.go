@@ -216,7 +216,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		last = r.Accept(agent.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": digest.Members()}, last.Head))
+		last = r.Accept(agent.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": digest.Fields()}, last.Head))
 		if text == "erased" || i == 4 { // a list looks up four
 			text = digest.String()
 		}

@@ -87,7 +87,7 @@ func (m *memories) announce(agent, scope, text, replaces string, until ...int64)
 	m.t.Helper()
 	beside := detached.Text{Text: text}
 	digest, _ := beside.Digest()
-	data := map[string]any{"region": "a", "scope": scope, "text": digest.Members()}
+	data := map[string]any{"region": "a", "scope": scope, "text": digest.Fields()}
 	if replaces != "" {
 		data["replaces"] = replaces
 	}

@@ -200,7 +200,7 @@ func spaced(t *testing.T, text []byte) string {
 		switch v.Kind() {
 		case pci.ObjectKind:
 			b.WriteString("{")
-			members := v.Members()
+			members := v.Fields()
 			slices.Reverse(members)
 			for i, m := range members {
 				if i > 0 {

@@ -95,7 +95,7 @@ type ModelMeta struct {
 func ReadCallMeta(data pci.Value) CallMeta {
 	const usualFields = 32
 	var meta CallMeta
-	for _, field := range data.At("meta").AppendMembers(make([]pci.Member, 0, usualFields)) {
+	for _, field := range data.At("meta").AppendFields(make([]pci.Field, 0, usualFields)) {
 		if field.Value.Kind() == pci.StringKind {
 			meta.setString(field.Name, field.Value.String())
 		} else {

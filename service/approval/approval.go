@@ -111,11 +111,11 @@ func (req *Request) Masked() *Request {
 }
 
 // Arguments returns the whole input as named values, even if it is not an object.
-func (req *Request) Arguments() []pci.Member {
+func (req *Request) Arguments() []pci.Field {
 	if req.Input.Kind() != pci.ObjectKind {
-		return []pci.Member{{Name: "input", Value: req.Input}}
+		return []pci.Field{{Name: "input", Value: req.Input}}
 	}
-	return req.Input.Members()
+	return req.Input.Fields()
 }
 
 // CallID returns a digest of the agent, place, tool with its version, input and effects of a call. It ignores the

@@ -36,7 +36,7 @@ func Arguments(input pci.Value) (arguments map[string]any) {
 // Fields returns the fields of an object by their names.
 func Fields(object pci.Value) map[string]any {
 	fields := map[string]any{}
-	for _, m := range object.Members() {
+	for _, m := range object.Fields() {
 		fields[m.Name] = m.Value
 	}
 	return fields

@@ -95,7 +95,7 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 	}
 
 	// Some CLIs omit the input of a failed call, and the gateway never has it. That is no change.
-	inputChanged := pending != nil && pending.Input != report.input && len(call.Input.Members()) > 0
+	inputChanged := pending != nil && pending.Input != report.input && len(call.Input.Fields()) > 0
 	if (pending == nil || inputChanged) && report.ran == nil {
 		return errNeedsJudging
 	}

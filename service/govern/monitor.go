@@ -136,7 +136,7 @@ func observe(call *Call, result Result) observation {
 type toolInput struct{ command, file, before, after string }
 
 func readToolInput(arguments pci.Value) (input toolInput) {
-	for _, field := range arguments.Members() {
+	for _, field := range arguments.Fields() {
 		name := strings.ToLower(field.Name)
 		text := field.Value.String()
 		switch {

@@ -132,7 +132,7 @@ func has(v pci.Value, name string) bool {
 }
 
 func names(v pci.Value) (all []string) {
-	for _, m := range v.Members() {
+	for _, m := range v.Fields() {
 		all = append(all, m.Name)
 	}
 	return all
@@ -141,7 +141,7 @@ func names(v pci.Value) (all []string) {
 // only returns the members of an object for which keep is true.
 func only(v pci.Value, keep func(name string) bool) object {
 	members := object{}
-	for _, m := range v.Members() {
+	for _, m := range v.Fields() {
 		if keep(m.Name) {
 			members[m.Name] = m.Value
 		}

@@ -263,7 +263,7 @@ func (s *remote) headers(m *message, after string) http.Header {
 func mirror(schema, argument pci.Value, set func(name, value string)) {
 	switch name := schema.At("x-mcp-header").String(); {
 	case argument.Kind() == pci.ObjectKind:
-		for _, property := range schema.At("properties").Members() {
+		for _, property := range schema.At("properties").Fields() {
 			mirror(property.Value, argument.At(property.Name), set)
 		}
 	case name != "" && argument.Kind() == pci.StringKind:

@@ -58,7 +58,7 @@ func TestCallsOfALedger(t *testing.T) {
 	call, ran := strings.Repeat("ab", 32), time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
 	waits, err := pci.FromGo(map[string]any{
 		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
-		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Members()},
+		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Fields()},
 		"meta": map[string]any{
 			"description": "A call that waits.",
 			"awaits":      call,
@@ -219,7 +219,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 		"operation_type": "delete",
 		"intent":         "use bash",
 		"input":          map[string]any{"tool": "Bash"},
-		"effects":        []any{home.Members()},
+		"effects":        []any{home.Fields()},
 		"meta":           map[string]any{"description": "A call of a test.", "person": "ada"},
 	})
 
@@ -273,7 +273,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 			"operation_type": "delete",
 			"intent":         "use bash",
 			"input":          map[string]any{"tool": "Bash"},
-			"effects":        []any{files.Members()},
+			"effects":        []any{files.Fields()},
 			"meta": map[string]any{
 				"description": "A call of a test.",
 				"at":          at,

@@ -536,7 +536,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 		t.Helper()
 		text := detached.Text{Text: words}
 		digest, err := text.Digest()
-		data["region"], data[member] = "a", digest.Members()
+		data["region"], data[member] = "a", digest.Fields()
 		value, verr := pci.FromGo(data)
 		proof, perr := r.Complete(t.Context(), &client.Payload{Action: action, Data: value}, r.agent.Signer)
 		if err := errors.Join(err, verr, perr); err != nil {

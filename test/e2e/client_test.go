@@ -95,7 +95,7 @@ func appendDumped(b []byte, v pci.Value) []byte {
 	switch v.Kind() {
 	case pci.ObjectKind:
 		b = append(b, '{')
-		members := v.Members()
+		members := v.Fields()
 		slices.Reverse(members)
 		for i, m := range members {
 			if i > 0 {

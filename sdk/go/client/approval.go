@@ -56,7 +56,7 @@ func (g Grant) Payload() (*Payload, error) {
 func membersOf(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
 	for _, e := range effects {
-		list = append(list, e.Members())
+		list = append(list, e.Fields())
 	}
 	return list
 }

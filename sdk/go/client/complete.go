@@ -82,7 +82,7 @@ func ParsePayload(text []byte) (*Payload, error) {
 	p := &Payload{Action: o.Text("action", 128)}
 	p.Data, _ = o.Any("data")
 	if p.Data.Kind() != pci.ObjectKind {
-		o.Fault("member data is required and must be an object")
+		o.Fault("field data is required and must be an object")
 	}
 
 	if o.Has("policy_hash") {
@@ -166,7 +166,7 @@ func (p *Payload) has(member string) bool {
 // withMember adds a field to an object that does not have it.
 func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 	members := map[string]any{name: value}
-	for _, m := range object.Members() {
+	for _, m := range object.Fields() {
 		members[m.Name] = m.Value
 	}
 	return pci.FromGo(members)

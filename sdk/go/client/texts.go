@@ -98,7 +98,7 @@ type detacher struct {
 // object copies the object at a path. The names of the fields to detach are relative to it.
 func (d *detacher) object(v pci.Value, path string, names []string) error {
 	d.data = append(d.data, '{')
-	for i, m := range v.AppendMembers(make([]pci.Member, 0, 16)) {
+	for i, m := range v.AppendFields(make([]pci.Field, 0, 16)) {
 		if i > 0 {
 			d.data = append(d.data, ',')
 		}
@@ -125,7 +125,7 @@ func (d *detacher) object(v pci.Value, path string, names []string) error {
 }
 
 // namesInside returns the names that lead into a field, relative to it.
-func namesInside(m pci.Member, names []string) (inner []string) {
+func namesInside(m pci.Field, names []string) (inner []string) {
 	if m.Value.Kind() != pci.ObjectKind {
 		return nil
 	}

@@ -29,7 +29,7 @@ func (e *Event) Probe() *Answer {
 	if e.Kind != BeforeTool {
 		return nil
 	}
-	for _, m := range e.Input.Members() {
+	for _, m := range e.Input.Fields() {
 		if found := probe.FindStringSubmatch(m.Value.String()); found != nil {
 			return &Answer{Verdict: effect.Deny, Reason: probeReason + found[1]}
 		}

@@ -6,35 +6,35 @@ import (
 	"strconv"
 )
 
-// Members reads or writes the members of an object in canonical form. A type lists its members once for both, sorted by
+// Fields reads or writes the fields of an object in canonical form. A type lists its fields once for both, sorted by
 // name:
 //
-//	func (p *Point) Members(m *pci.Members) {
+//	func (p *Point) Fields(m *pci.Fields) {
 //		m.Int("x", &p.X)
 //		m.Int("y", &p.Y)
 //	}
 //
 // Reading is as strict as with [Object].
-type Members struct {
+type Fields struct {
 	text []byte
-	more bool    // the object that is being written has a member already
+	more bool    // the object that is being written has a field already
 	from *Object // the object to read; nil when writing
 }
 
 // AppendObject appends an object in canonical form.
-func AppendObject(b []byte, list func(*Members)) []byte {
-	m := Members{text: b}
+func AppendObject(b []byte, list func(*Fields)) []byte {
+	m := Fields{text: b}
 	m.object(list)
 	return m.text
 }
 
-// Read reads the members that list names, and refuses others.
-func (o *Object) Read(list func(*Members)) {
-	list(&Members{from: o})
+// Read reads the fields that list names, and refuses others.
+func (o *Object) Read(list func(*Fields)) {
+	list(&Fields{from: o})
 	_ = o.Done()
 }
 
-func (m *Members) object(list func(*Members)) {
+func (m *Fields) object(list func(*Fields)) {
 	m.text = append(m.text, '{')
 	m.more = false
 	list(m)
@@ -42,10 +42,10 @@ func (m *Members) object(list func(*Members)) {
 	m.more = true
 }
 
-func (m *Members) writing() bool { return m.from == nil }
+func (m *Fields) writing() bool { return m.from == nil }
 
-// writeName writes all that precedes the value of a member. The name must need no escape.
-func (m *Members) writeName(name string) {
+// writeName writes all that precedes the value of a field. The name must need no escape.
+func (m *Fields) writeName(name string) {
 	text := m.text
 	if m.more {
 		text = append(text, ',')
@@ -59,17 +59,17 @@ func (m *Members) writeName(name string) {
 }
 
 // Fault is [Object.Fault] when reading. When writing, it does nothing.
-func (m *Members) Fault(format string, args ...any) {
+func (m *Fields) Fault(format string, args ...any) {
 	if m.from != nil {
 		m.from.Fault(format, args...)
 	}
 }
 
-// Has reports whether an object has a member when reading. When writing, it returns false.
-func (m *Members) Has(name string) bool { return m.from != nil && m.from.Has(name) }
+// Has reports whether an object has a field when reading. When writing, it returns false.
+func (m *Fields) Has(name string) bool { return m.from != nil && m.from.Has(name) }
 
 // Int reads or writes a whole number.
-func (m *Members) Int(name string, n *int64) {
+func (m *Fields) Int(name string, n *int64) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = strconv.AppendInt(m.text, *n, 10)
@@ -79,7 +79,7 @@ func (m *Members) Int(name string, n *int64) {
 }
 
 // Float reads or writes a finite number.
-func (m *Members) Float(name string, f *float64) {
+func (m *Fields) Float(name string, f *float64) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = AppendFloat(m.text, *f)
@@ -89,7 +89,7 @@ func (m *Members) Float(name string, f *float64) {
 }
 
 // Bool reads or writes true or false.
-func (m *Members) Bool(name string, v *bool) {
+func (m *Fields) Bool(name string, v *bool) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = strconv.AppendBool(m.text, *v)
@@ -99,7 +99,7 @@ func (m *Members) Bool(name string, v *bool) {
 }
 
 // Text reads or writes a string. When reading, it may have at most bytesMax bytes.
-func (m *Members) Text(name string, s *string, bytesMax int) {
+func (m *Fields) Text(name string, s *string, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = AppendString(m.text, *s)
@@ -109,7 +109,7 @@ func (m *Members) Text(name string, s *string, bytesMax int) {
 }
 
 // Token reads or writes one of a fixed set of names.
-func (m *Members) Token(name string, v Enum) {
+func (m *Fields) Token(name string, v Enum) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = AppendString(m.text, v.String())
@@ -120,7 +120,7 @@ func (m *Members) Token(name string, v Enum) {
 	text := m.from.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
 	if err != nil || v.String() != text {
-		m.Fault("member %s%s: %.40q is not known here", m.from.path(), name, text)
+		m.Fault("field %s%s: %.40q is not known here", m.from.path(), name, text)
 	}
 }
 
@@ -133,29 +133,29 @@ type Enum interface {
 const tokenBytesMax = 32
 
 // Hex reads or writes a string with two lower-case hexadecimal digits for each byte of b.
-func (m *Members) Hex(name string, b []byte) {
+func (m *Fields) Hex(name string, b []byte) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
 	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
-		m.Fault("member %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
+		m.Fault("field %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
 	}
 }
 
 // Raw reads or writes any value in canonical form.
-func (m *Members) Raw(name string, canonical *[]byte) {
+func (m *Fields) Raw(name string, canonical *[]byte) {
 	if m.writing() {
 		m.writeName(name)
 		m.text = append(m.text, *canonical...)
 	} else if v, ok := m.from.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
 	} else {
-		m.Fault("member %s%s is missing", m.from.path(), name)
+		m.Fault("field %s%s is missing", m.from.path(), name)
 	}
 }
 
 // Texts reads or writes an array of at most countMax strings. After reading, an empty one is nil.
-func (m *Members) Texts(name string, texts *[]string, countMax, bytesMax int) {
+func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
 		m.array(len(*texts), func(i int) { m.text = AppendString(m.text, (*texts)[i]) })
@@ -165,7 +165,7 @@ func (m *Members) Texts(name string, texts *[]string, countMax, bytesMax int) {
 }
 
 // Ints reads or writes an array of at most countMax whole numbers. After reading, an empty one is nil.
-func (m *Members) Ints(name string, numbers *[]int64, countMax int) {
+func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	if m.writing() {
 		m.writeName(name)
 		m.array(len(*numbers), func(i int) { m.text = strconv.AppendInt(m.text, (*numbers)[i], 10) })
@@ -174,13 +174,13 @@ func (m *Members) Ints(name string, numbers *[]int64, countMax int) {
 	for _, v := range m.from.Array(name, countMax) {
 		n, ok := v.Int64()
 		if !ok {
-			m.Fault("member %s%s must hold whole numbers", m.from.path(), name)
+			m.Fault("field %s%s must hold whole numbers", m.from.path(), name)
 		}
 		*numbers = append(*numbers, n)
 	}
 }
 
-func (m *Members) array(n int, element func(i int)) {
+func (m *Fields) array(n int, element func(i int)) {
 	m.text = append(m.text, '[')
 	for i := range n {
 		if i > 0 {
@@ -192,7 +192,7 @@ func (m *Members) array(n int, element func(i int)) {
 }
 
 // Object reads or writes an object.
-func (m *Members) Object(name string, list func(*Members)) {
+func (m *Fields) Object(name string, list func(*Fields)) {
 	if m.writing() {
 		m.writeName(name)
 		m.object(list)
@@ -201,8 +201,8 @@ func (m *Members) Object(name string, list func(*Members)) {
 	}
 }
 
-// null reads or writes null, and reports whether the member is null. When writing, absent says so.
-func (m *Members) null(name string, absent bool) bool {
+// null reads or writes null, and reports whether the field is null. When writing, absent says so.
+func (m *Fields) null(name string, absent bool) bool {
 	if m.from != nil {
 		v, _ := m.from.Any(name)
 		return v.Kind() == NullKind
@@ -215,18 +215,18 @@ func (m *Members) null(name string, absent bool) bool {
 }
 
 // Nullable reads or writes an object, or null if *v is nil.
-func Nullable[T any](m *Members, name string, v **T, list func(*T, *Members)) {
+func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	if m.null(name, *v == nil) {
 		return
 	}
 	if *v == nil {
 		*v = new(T)
 	}
-	m.Object(name, func(m *Members) { list(*v, m) })
+	m.Object(name, func(m *Fields) { list(*v, m) })
 }
 
 // NullableInt reads or writes a whole number, or null if *n is nil.
-func (m *Members) NullableInt(name string, n **int64) {
+func (m *Fields) NullableInt(name string, n **int64) {
 	if m.null(name, *n == nil) {
 		return
 	}
@@ -236,23 +236,23 @@ func (m *Members) NullableInt(name string, n **int64) {
 	m.Int(name, *n)
 }
 
-// Optional reads or writes an object. If *v is nil, there is no member.
-func Optional[T any](m *Members, name string, v **T, list func(*T, *Members)) {
+// Optional reads or writes an object. If *v is nil, there is no field.
+func Optional[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	if *v != nil || m.Has(name) {
 		Nullable(m, name, v, list)
 	}
 }
 
 // List reads or writes an array of at most countMax objects. After reading, an empty one is nil.
-func List[T any](m *Members, name string, v *[]T, countMax int, list func(*T, *Members)) {
+func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fields)) {
 	if m.writing() {
 		m.writeName(name)
-		m.array(len(*v), func(i int) { m.object(func(m *Members) { list(&(*v)[i], m) }) })
+		m.array(len(*v), func(i int) { m.object(func(m *Fields) { list(&(*v)[i], m) }) })
 		return
 	}
 	for _, e := range m.from.Array(name, countMax) {
 		var one T
-		m.from.Element(name, e).Read(func(m *Members) { list(&one, m) })
+		m.from.Element(name, e).Read(func(m *Fields) { list(&one, m) })
 		*v = append(*v, one)
 	}
 }

@@ -21,7 +21,7 @@ type shape struct {
 	Raw    []byte
 }
 
-func (s *shape) members(m *Members) {
+func (s *shape) fields(m *Fields) {
 	m.Float("area", &s.Area)
 	Optional(m, "corner", &s.Corner, (*shape).name)
 	m.Bool("filled", &s.Filled)
@@ -36,9 +36,9 @@ func (s *shape) members(m *Members) {
 	Nullable(m, "within", &s.Within, (*shape).name)
 }
 
-func (s *shape) name(m *Members) { m.Text("name", &s.Name, 8) }
+func (s *shape) name(m *Fields) { m.Text("name", &s.Name, 8) }
 
-func TestMembers(t *testing.T) {
+func TestFields(t *testing.T) {
 	weight := int64(3)
 	full := shape{
 		Sides:  4,
@@ -61,7 +61,7 @@ func TestMembers(t *testing.T) {
 			Raw: []byte("null"),
 		},
 	} {
-		text := string(AppendObject(nil, s.members))
+		text := string(AppendObject(nil, s.fields))
 		if text != want {
 			t.Errorf("%+v is written as\n%s, not\n%s", s, text, want)
 		}
@@ -90,6 +90,6 @@ func readShape(t *testing.T, text string) (s shape, err error) {
 		t.Fatal(err)
 	}
 	o := ReadObject(v)
-	o.Read(s.members)
+	o.Read(s.fields)
 	return s, o.Done()
 }
