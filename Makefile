@@ -128,7 +128,7 @@ npm-package: ## Build the npm package for this machine, as bin/bizra.tgz
 	@rm -rf bin/npm && test/tools/packages.sh npm bin/npm && mv bin/npm/*.tgz bin/bizra.tgz && rmdir bin/npm
 
 .PHONY: demo
-demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
+demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a Byzantine region, verify offline
 	@echo "Preparing the demo."
 	@$(GO) test -vet off -c -o bin/e2e.test ./test/e2e
 	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)

@@ -71,7 +71,7 @@ func BenchmarkApply(b *testing.B) {
 
 const applyBatch, applySealEvery = 64, 4096
 
-// applyBench is a founded region and agents whose proofs are timed.
+// applyBench is a bootstrapped region and agents whose proofs are timed.
 type applyBench struct {
 	b      *testing.B
 	fed    *fsmtest.Federation

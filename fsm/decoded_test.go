@@ -95,7 +95,7 @@ func TestTransitionAllocations(t *testing.T) {
 	}
 }
 
-// TestMirrorComparesEveryByte damages the entry of a transition at each place. A copy does not parse its outcome.
+// TestMirrorComparesEveryByte damages the entry of a transition at each place. A mirror does not parse its outcome.
 func TestMirrorComparesEveryByte(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open))
 	agent := r.fed.Agent("agent", start)

@@ -16,7 +16,7 @@ import (
 
 const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 
-// rig is a founded machine with its own clock.
+// rig is a bootstrapped machine with its own clock.
 type rig struct {
 	t     testing.TB
 	fed   *fsmtest.Federation

@@ -81,7 +81,7 @@ func (n *Node) onSealAgreed(number int64) {
 	}
 }
 
-// onMirrorSealed is called when the copy of a region's ledger has one more seal, or has been opened.
+// onMirrorSealed is called when the mirror of a region's ledger has one more seal, or has been opened.
 func (n *Node) onMirrorSealed(origin string, _ *fsm.Seal) {
 	if d := n.attest.Load(); d != nil {
 		d.Executed(origin)
@@ -125,7 +125,7 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 func (s attestViews) Mirror(origin string, fn func(*fsm.View) error) error {
 	if c := s.n.mirrorOf(origin); c != nil {
 		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
-			s.n.log.Error("the copy of another region's ledger cannot be read", "region", origin, "error", err)
+			s.n.log.Error("the mirror of another region's ledger cannot be read", "region", origin, "error", err)
 			c.Suspect(err)
 		}
 	}

@@ -13,14 +13,14 @@ import (
 )
 
 const (
-	// mirrorsCacheBytes is shared by the stores of all copies. Each gets at least mirrorCacheBytesLeast.
+	// mirrorsCacheBytes is shared by the stores of all mirrors. Each gets at least mirrorCacheBytesLeast.
 	mirrorsCacheBytes     = 64 << 20
 	mirrorCacheBytesLeast = 2 << 20
 )
 
 func (n *Node) isStandby() bool { return !n.leads() && follow.UsesStandbys(len(n.Document().Regions)) }
 
-// mirrorOf returns the copy of another region's ledger, or nil.
+// mirrorOf returns the mirror of another region's ledger, or nil.
 func (n *Node) mirrorOf(region string) *follow.Mirror {
 	if copies := n.mirrors.Load(); copies != nil {
 		return copies.Of(region)
@@ -28,8 +28,8 @@ func (n *Node) mirrorOf(region string) *follow.Mirror {
 	return nil
 }
 
-// readLedger reads this node's state or its copy of another region's ledger. It returns [follow.ErrNoMirror] if there
-// is no such copy.
+// readLedger reads this node's state or its mirror of another region's ledger. It returns [follow.ErrNoMirror] if there
+// is no such mirror.
 func (n *Node) readLedger(region string, read func(*fsm.View) error) error {
 	if region == n.home.Identity.Region {
 		return n.Read(read)
@@ -93,17 +93,17 @@ func (n *Node) mirrorFolder(region string) string {
 	return n.home.Path(home.MirrorFolder(n.Document(), region))
 }
 
-// restartMirrors starts to copy the regions of a new federation document, if it has other regions than the last one.
+// restartMirrors starts to mirror the regions of a new federation document, if it has other regions than the last one.
 func (n *Node) restartMirrors(was *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
 	if n.ctx.Err() != nil || n.seals.Load() == nil {
-		return // this node is closing, or does not copy yet
+		return // this node is closing, or does not mirror yet
 	}
 	if old := n.mirrors.Swap(nil); old != nil {
 		if err := old.Close(); err != nil {
-			n.log.Warn("cannot close the copies of other ledgers", "error", err)
+			n.log.Warn("cannot close the mirrors of other ledgers", "error", err)
 		}
 	}
 
@@ -113,7 +113,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 		if folder := home.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
 			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
-				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
+				n.log.Warn("cannot remove the mirror of a ledger that has ended", "region", name, "error", err)
 			}
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
+// Two regions of one voter each mirror each other. After a restart they continue, and they rebuild damaged mirrors.
 func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
@@ -59,16 +59,16 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	b = startNode(t, homeB, a.Addresses()...)
 	awaitRegion(t, b, "b has caught up", has(size))
 	if st := b.status.Regions()[0]; st.Rebuilt != 0 {
-		t.Errorf("a sound copy was begun anew: %+v", st)
+		t.Errorf("a sound mirror was begun anew: %+v", st)
 	}
 	closeNode(t, b)
 	report, err := offline.FsckMirror(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries != size {
-		t.Errorf("fsck of the copy: %+v, %v", report, err)
+		t.Errorf("fsck of the mirror: %+v, %v", report, err)
 	}
 	for _, region := range []string{"b", "../state", "zz"} {
 		if _, err := offline.FsckMirror(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
-			t.Errorf("fsck of a copy of %q", region)
+			t.Errorf("fsck of a mirror of %q", region)
 		}
 	}
 
@@ -84,10 +84,10 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	}
 	b = startNode(t, homeB, a.Addresses()...)
 	if st := awaitRegion(t, b, "b has copied a anew", has(size)); st.Rebuilt != 1 {
-		t.Errorf("a damaged copy was used: %+v", st)
+		t.Errorf("a damaged mirror was used: %+v", st)
 	}
 
-	// If attestation cannot read a copy, the copy is checked and the node continues.
+	// If attestation cannot read a mirror, the mirror is checked and the node continues.
 	reading := b.ReadMirror("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
 	size = submit()
 	if st := awaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {

@@ -30,7 +30,7 @@ func closeNode(t *testing.T, n *Node) {
 	}
 }
 
-// awaitRegion polls until a node's copy of another region is as wanted.
+// awaitRegion polls until a node's mirror of another region is as wanted.
 func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus) bool) client.RegionStatus {
 	t.Helper()
 	var last []client.RegionStatus
@@ -51,16 +51,17 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 	n := startNode(t, dir)
 	awaitReady(t, n)
 	if n.mirrors.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
-		t.Error("there are copies of no region")
+		t.Error("there are mirrors of no region")
 	}
 	closeNode(t, n)
 	if _, err := os.Stat(filepath.Join(dir, home.FolderMirrors)); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a folder for copies: %v", err)
+		t.Errorf("a folder for mirrors: %v", err)
 	}
 }
 
 // TestAMirrorIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new
-// ones, and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
+// ones, and only a mirror of the ledger shows them. Here the bootstrap voters of b are gone, and a voter of a has lost
+// its mirror.
 func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
@@ -96,13 +97,13 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 
 	last := startNode(t, homes[5], nodes[3].Addresses()...)
 	has := func() (size int64) {
-		for _, st := range last.status.Regions() { // none before copies are followed
+		for _, st := range last.status.Regions() { // none before mirrors are followed
 			size = st.Size
 		}
 		return size
 	}
 	if !check.Within(check.Patience, func() bool { return has() > 0 }) {
-		t.Errorf("the copy is not there again: %+v", last.status.Regions())
+		t.Errorf("the mirror is not there again: %+v", last.status.Regions())
 	}
 
 	closeNode(t, last)

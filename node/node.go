@@ -117,7 +117,7 @@ type Node struct {
 }
 
 // Start starts the node of a home. It returns when the node listens. The node can serve when [Node.NotReady] returns
-// "". In a new region, that happens only after all founding voters have started.
+// "". In a new region, that happens only after all bootstrap voters have started.
 func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -418,7 +418,7 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 	return errors.Join(fn(v), v.Close())
 }
 
-// ReadMirror calls fn with the copy of another region's ledger, if the node has one.
+// ReadMirror calls fn with the mirror of another region's ledger, if the node has one.
 func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
 	return attestViews{n}.Mirror(origin, fn)
 }

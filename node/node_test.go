@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// newHome makes the home of the only founding voter of a federation.
+// newHome makes the home of the only bootstrap voter of a federation.
 func newHome(t *testing.T) (string, *fsmtest.Federation) {
 	t.Helper()
 	fed := fsmtest.New(1, 1)

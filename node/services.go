@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// startServices starts the protocols between the nodes of a region. Raft needs them to found a region.
+// startServices starts the protocols between the nodes of a region. Raft needs them to bootstrap a region.
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &voters.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}

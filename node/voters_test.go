@@ -22,13 +22,13 @@ import (
 )
 
 // TestAnAddedVoterThatRestartsHearsItsRegion: a new voter restarts before Raft has sent it anything. The federation
-// document has only the founding voters. They may all be gone, or none of them may lead.
+// document has only the bootstrap voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
-	leader := p2p.PeerID(fsmtest.Key("a leader that is no founder").Public())
+	leader := p2p.PeerID(fsmtest.Key("a leader that is no bootstrap voter").Public())
 	identity, err := json.Marshal(home.Identity{Version: 1, Name: "a-2", Region: "a", Role: home.RoleMember})
 	if err != nil {
 		t.Fatal(err)

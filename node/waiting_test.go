@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is
+// TestANodeSaysWhomItWaitsFor: the message has the address of a bootstrap voter that is down, or says that there is
 // none.
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	check.E2E(t)

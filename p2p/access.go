@@ -76,7 +76,7 @@ func Rules() []Rule {
 		{
 			ProtocolEntries,
 			[]Role{Foreign, Member, Voter},
-			"members copy the region's ledger; voters of other regions copy and re-execute it",
+			"members copy the region's ledger; voters of other regions mirror and re-execute it",
 		},
 		{
 			ProtocolJoin, Roles(),

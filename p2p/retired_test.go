@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestSecurityARetiredKeyHasNoRights: region a retires a founder, a later voter and a member, while Raft's
+// TestSecurityARetiredKeyHasNoRights: region a retires a bootstrap voter, a later voter and a member, while Raft's
 // configuration and the copies of its ledger still list them. It also tries to retire the nodes of region b.
 func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	fed := fsmtest.New(3, 3)

@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// Auditor checks every promise of the system, one [Invariant] each. It checks certificates and seals when a node
+// Auditor checks every invariant of the system, one [Invariant] each. It checks certificates and seals when a node
 // reports them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of
-// lying regions.
+// Byzantine regions.
 type Auditor struct {
 	world *World
 	began time.Time

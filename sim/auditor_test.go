@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestTheAuditorFinds checks that the auditor finds a violation of each promise in an otherwise healthy federation.
+// TestTheAuditorFinds checks that the auditor finds a violation of each invariant in an otherwise healthy federation.
 func TestTheAuditorFinds(t *testing.T) {
 	found := map[string]bool{}
 	for _, c := range []struct {
@@ -260,7 +260,7 @@ func TestTheAuditorFinds(t *testing.T) {
 				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 2))
 				seals := w.seals(t, "a")
 				if err := w.Auditor.Broken(); err != nil {
-					t.Fatalf("a promise was violated before the test planted anything: %v", err)
+					t.Fatalf("an invariant was violated before the test planted anything: %v", err)
 				}
 
 				w.Auditor.bounds.baseline = &size{

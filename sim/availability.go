@@ -15,7 +15,7 @@ func (r *run) availability() *report.Availability {
 
 	result := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
 	var regions [][]report.Request
-	for _, c := range r.work.agentGroupsOf(true) { // a liar promises nothing
+	for _, c := range r.work.agentGroupsOf(true) { // a Byzantine region guarantees nothing
 		result.Due -= c.tally.due
 	}
 

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// backup is a copy of a node's disk, without its copies of other regions' ledgers.
+// backup is a copy of a node's disk, without its mirrors of other regions' ledgers.
 type backup struct {
 	log    *raft.InmemStore
 	states map[string]*store.Memory

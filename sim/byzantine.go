@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// ByzantineRegion is a region that lies. It has the region's keys and its voters' hosts and disks. Its nodes run
+// ByzantineRegion is a dishonest region. It has the region's keys and its voters' hosts and disks. Its nodes run
 // unchanged, but their messages can be changed, suppressed or added to.
 type ByzantineRegion struct {
 	Region string
@@ -36,7 +36,7 @@ type ByzantineRegion struct {
 
 type replacement struct{ from, to []byte }
 
-// MakeByzantine turns a region into a liar. From now on, the auditor ignores what its nodes hold.
+// MakeByzantine turns a region into a Byzantine region. From now on, the auditor ignores what its nodes hold.
 func (w *World) MakeByzantine(region string) *ByzantineRegion {
 	l := &ByzantineRegion{Region: region, world: w, changed: map[uint64]bool{}}
 	for _, n := range w.Nodes(region) {

@@ -87,7 +87,7 @@ func lied(t *testing.T, l *ByzantineRegion) {
 	}
 }
 
-// A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop copying its
+// A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop mirroring its
 // ledger.
 func TestAnOriginThatEquivocates(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
@@ -105,7 +105,7 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 		}
 
 		lied(t, d)
-		w.within(t, 30*time.Second, "evidence with every voter, and no more copying", func() bool {
+		w.within(t, 30*time.Second, "evidence with every voter, and no more mirroring", func() bool {
 			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
 				return st.Evidence && strings.Contains(f.Reason, "contradict")
 			})
@@ -162,7 +162,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 			}
 		}
 
-		w.within(t, 30*time.Second, "the region to be founded again", func() bool {
+		w.within(t, 30*time.Second, "the region to be bootstrapped again", func() bool {
 			ok, err := w.ready()
 			return ok && err == nil
 		})
@@ -230,7 +230,7 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 		last := w.submit(t, "d", 1)
 		lied(t, d)
 		d.ChangeTimes(nil)
-		w.within(t, 10*time.Second, "every copy to wait", func() bool {
+		w.within(t, 10*time.Second, "every mirror to wait", func() bool {
 			return w.everyVoter("d", func(_ attest.RegionStatus, f client.RegionStatus) bool {
 				return f.EarlyUntil != ""
 			})

@@ -185,7 +185,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 			}
 		}
 
-		w.within(t, time.Minute, "the region to be founded again", func() bool { return w.Leader("a") != nil })
+		w.within(t, time.Minute, "the region to be bootstrapped again", func() bool { return w.Leader("a") != nil })
 		for range 4 {
 			w.submit(t, "a", 1)
 			w.quiet(t, 30*time.Second)

@@ -115,7 +115,7 @@ func (c Config) validate() error {
 
 	switch {
 	case c.Voters < 1 || c.Voters > VotersMax || c.Voters%2 == 0:
-		return fmt.Errorf("a region is founded with 1, 3 or 5 voters, not %d", c.Voters)
+		return fmt.Errorf("a region is bootstrapped with 1, 3 or 5 voters, not %d", c.Voters)
 	case c.StartWindow < 0 || c.StartWindow > time.Hour:
 		return fmt.Errorf("sim: StartWindow is %v, want 0 to 1h", c.StartWindow)
 	case c.Laptops < 0 || c.Laptops > laptopsMax:

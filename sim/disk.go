@@ -23,7 +23,7 @@ type disk struct {
 
 	mu       sync.Mutex
 	states   map[string]*store.Memory  // durable and immutable, by identity
-	mirrors  map[string]mirrorPosition // durable copies of other regions' ledgers, by directory
+	mirrors  map[string]mirrorPosition // durable mirrors of other regions' ledgers, by directory
 	received int                       // number of states received as files
 }
 
@@ -177,8 +177,8 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 	return l.InmemStore.StoreLogs(logs)
 }
 
-// WritesFirst implements [region.WritesFirst]: a liar changes its entries when it writes them, so they must not be sent
-// earlier.
+// WritesFirst implements [region.WritesFirst]: a Byzantine region changes its entries when it writes them, so they must
+// not be sent earlier.
 func (l *raftLog) WritesFirst() bool { return l.node.byzantine.Load() != nil }
 
 func (l *raftLog) DeleteRange(first, last uint64) error {

@@ -7,8 +7,8 @@
 //
 // A plan with a [Tree] runs many federations, which anchor their certificates in their parents.
 //
-// During a run, an [Auditor] checks every promise of the system, one [Invariant] each: for example that certificates
-// never contradict each other, and that acknowledged proofs are never lost. It does not trust regions that lie.
+// During a run, an [Auditor] checks every invariant of the system, one [Invariant] each: for example that certificates
+// never contradict each other, and that acknowledged proofs are never lost. It does not trust Byzantine regions.
 //
 // Everything runs inside a testing/synctest bubble. A [Watchdog] outside of it detects when virtual time stops.
 package sim

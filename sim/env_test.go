@@ -47,7 +47,7 @@ func TestPartsOfANode(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// Nodes start some parts after they are ready, such as the copies of other regions.
+	// Nodes start some parts after they are ready, such as the mirrors of other regions.
 	var machine map[string][]string
 	defer func() {
 		for of := range simulated {

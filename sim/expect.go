@@ -14,8 +14,8 @@ import (
 // certificate takes.
 const stallTime = 10 * time.Second
 
-// errDecided ends a run in which a promise was violated, whether the plan expects that or not.
-var errDecided = errors.New("sim: a promise was violated")
+// errDecided ends a run in which an invariant was violated, whether the plan expects that or not.
+var errDecided = errors.New("sim: an invariant was violated")
 
 // foundViolation takes new violations from the auditor and reports whether any was not expected.
 func (r *run) foundViolation() bool {
@@ -48,7 +48,8 @@ func (r *run) finding(format string, args ...any) {
 	}
 }
 
-// decided reports whether the result of the run is known: a promise was violated, unexpectedly or as the plan expects.
+// decided reports whether the result of the run is known: an invariant was violated, unexpectedly or as the plan
+// expects.
 func (r *run) decided() bool {
 	if r.foundViolation() {
 		return true

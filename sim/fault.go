@@ -48,7 +48,7 @@ func (f *Fault) Begin(w *World) error {
 	return f.begin(f, w)
 }
 
-// End repairs everything: links work, crashed nodes start again, and liars stop lying.
+// End repairs everything: links work, crashed nodes start again, and Byzantine regions stop lying.
 func (f *Fault) End(w *World) (err error) {
 	if f.end != nil {
 		err = f.end()

@@ -76,7 +76,7 @@ func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fa
 	}
 }
 
-// lieEach is [lie] for regions that lie independently of each other.
+// lieEach is [lie] for Byzantine regions independently of each other.
 func lieEach(tell func(w *World, x *ByzantineRegion) error) func(*Fault, *World) error {
 	return lie(func(_ *Fault, w *World, liars []*ByzantineRegion) (err error) {
 		for _, x := range liars {
@@ -147,7 +147,7 @@ func equivocate(w *World, x *ByzantineRegion) error {
 	return err
 }
 
-// rewrite founds a region again with its old keys.
+// rewrite bootstraps a region again with its old keys.
 func rewrite(w *World, x *ByzantineRegion) error {
 	for _, n := range w.Nodes(x.Region) {
 		if err := errors.Join(n.Stop(), n.wipe(), n.bootstrap()); err != nil {

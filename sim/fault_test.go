@@ -92,7 +92,7 @@ func (w *World) attestedAt(t *testing.T, limit time.Duration, region string, ind
 // mirrored waits until every voter of the other regions has re-executed an entry.
 func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index int64) {
 	t.Helper()
-	w.within(t, limit, fmt.Sprintf("every copy of %s to have entry %d", region, index), func() bool {
+	w.within(t, limit, fmt.Sprintf("every mirror of %s to have entry %d", region, index), func() bool {
 		all := true
 		for _, n := range w.All() {
 			if n.Region == region || !n.Votes || n.Running() == nil {
@@ -110,7 +110,7 @@ func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index
 	})
 }
 
-// quiet waits and then checks all promises.
+// quiet waits and then checks all invariants.
 func (w *World) quiet(t *testing.T, d time.Duration) {
 	t.Helper()
 	<-time.After(d)
@@ -253,7 +253,7 @@ func TestASlowRegion(t *testing.T) {
 	})
 }
 
-// A region crashes, and catches up after a long time: its own ledger from Raft's log, and the copies from the other
+// A region crashes, and catches up after a long time: its own ledger from Raft's log, and the mirrors from the other
 // regions.
 func TestARegionDownForLong(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *World) {

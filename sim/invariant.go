@@ -38,10 +38,10 @@ func Invariants() []string {
 	}
 }
 
-// Invariant is a promise that the [Auditor] checks.
+// Invariant is a property that the [Auditor] checks.
 type Invariant interface {
 	Name() string
-	// Checks returns how often the promise was checked. Zero checks prove nothing.
+	// Checks returns how often the invariant was checked. Zero checks prove nothing.
 	Checks() int
 	// audit checks the ledgers of all nodes. It reports violations to the auditor, and returns an error if it could not
 	// check.
@@ -63,7 +63,7 @@ func (p *invariantBase) violated(format string, args ...any) {
 	p.auditor.violated(p.name, fmt.Errorf(format, args...))
 }
 
-// Violation describes a broken promise.
+// Violation describes a broken invariant.
 type Violation struct {
 	Invariant string
 	At        time.Duration // virtual time since the world began
@@ -86,7 +86,7 @@ func (v *Violation) Unwrap() error { return v.Err }
 
 const (
 	recentMax     = 64  // events that the auditor remembers
-	violationsMax = 100 // a broken promise may be violated again and again
+	violationsMax = 100 // a broken invariant may be violated again and again
 )
 
 // eachLedger calls fn with every ledger of a region that an honest node holds, its own or a copy. A node distrusts its

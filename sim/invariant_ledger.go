@@ -131,7 +131,7 @@ func (w *World) currentLeader(region string) *Node {
 }
 
 // states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every
-// seal; members and copies in other regions are compared in audits.
+// seal; members and mirrors in other regions are compared in audits.
 type states struct {
 	invariantBase
 	sealed map[string]map[int64][]byte // checkpoint by region and seal number; protected by the auditor's mutex

@@ -85,8 +85,8 @@ type entryKey struct {
 	verify bool
 }
 
-// fingerprint identifies data within one world by 128 bits. It is much faster than SHA-256, and no simulated liar knows
-// the seeds.
+// fingerprint identifies data within one world by 128 bits. It is much faster than SHA-256, and no simulated Byzantine
+// region knows the seeds.
 type fingerprint [2]uint64
 
 func (m *memo) fingerprint(data []byte) fingerprint {
@@ -142,7 +142,7 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 	return f
 }
 
-// sharesLedgers reports whether nodes share the copies of ledgers that they all have.
+// sharesLedgers reports whether nodes share the mirrors of ledgers that they all have.
 func (w *World) sharesLedgers() bool { return !w.cfg.NoMemo && !w.cfg.ownLedgers }
 
 // Memo returns the counts, sorted by kind. With [Config.NoMemo], nothing is counted.

@@ -326,7 +326,7 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 	}
 }
 
-// TestARefusedBatchChangesNoMirror checks that a shared copy, like a real one, applies all of a batch or nothing. The
+// TestARefusedBatchChangesNoMirror checks that a shared mirror, like a real one, applies all of a batch or nothing. The
 // follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
 func TestARefusedBatchChangesNoMirror(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
@@ -347,7 +347,7 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 		for i, replica := range append(shared, plain) {
 			err := replica.ApplyParsed(list, batch)
 			if err == nil || replica.Size() != 0 {
-				t.Errorf("copy %d, gap after %d entries: got size %d and %v, want 0 and an error",
+				t.Errorf("mirror %d, gap after %d entries: got size %d and %v, want 0 and an error",
 					i, good, replica.Size(), err)
 			}
 		}
@@ -358,7 +358,7 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 	}
 }
 
-// TestMirrorsThatShareAreTheSame compares copies that share their computations with one that does not. They receive
+// TestMirrorsThatShareAreTheSame compares mirrors that share their computations with one that does not. They receive
 // different batches, and some are far behind.
 func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
@@ -387,7 +387,7 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	sameState(t, copies[3], plain)
 	n := int64(len(l.entries))
 	if got := m.counts[memoReexecution]; got.Memoized < n || got.Real < n || got.Real+got.Memoized != 4*n {
-		t.Errorf("of %d entries in 4 copies: %+v", n, got)
+		t.Errorf("of %d entries in 4 mirrors: %+v", n, got)
 	}
 	if err := m.close(); err != nil {
 		t.Fatal(err)
@@ -482,8 +482,8 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a copy. It must refuse everything that a copy
-// without a memo refuses, whatever the other copies have executed. Its own entries must not reach the others.
+// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a mirror. It must refuse everything that a mirror
+// without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the others.
 func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
@@ -493,7 +493,7 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	refused := 0
 	for to := 1; to <= len(l.entries); to++ {
 		honest, shown := copies[0], copies[1]
-		if err := l.feed(dice, honest, to); err != nil { // this copy is the first to execute them
+		if err := l.feed(dice, honest, to); err != nil { // this mirror is the first to execute them
 			t.Fatal(err)
 		}
 
@@ -679,7 +679,7 @@ func TestForgedPatternsAreNotMemoized(t *testing.T) {
 	}
 }
 
-// TestTheAuditSkipsOnlyTheSameMemory gives the audit two copies of a ledger, and a forged one of the same size.
+// TestTheAuditSkipsOnlyTheSameMemory gives the audit two mirrors of a ledger, and a forged one of the same size.
 func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
@@ -705,6 +705,6 @@ func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
 		}
 	}
 	if want := []bool{true, false, true}; !slices.Equal(got, want) {
-		t.Errorf("the three copies were new to the audit: %v, want %v", got, want)
+		t.Errorf("the three mirrors were new to the audit: %v, want %v", got, want)
 	}
 }

@@ -245,7 +245,7 @@ func start(nodes []*Node) (err error) {
 	return err
 }
 
-// bootstrap marks a voter's disk as that of a founding voter.
+// bootstrap marks a voter's disk as that of a bootstrap voter.
 func (n *Node) bootstrap() error {
 	if !n.Votes {
 		return nil

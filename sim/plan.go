@@ -146,7 +146,7 @@ func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 func (p Plan) sealInterval(number int) time.Duration {
 	switch {
 	case p.Seal > 0 && p.isVictim(number):
-		// A liar needs a checkpoint to contradict, and a new leader counts the interval from its election.
+		// A Byzantine region needs a checkpoint to contradict, and a new leader counts the interval from its election.
 		return p.Seal / 2
 	case p.Seal > 0:
 		return p.Seal
@@ -258,8 +258,8 @@ func Swarm(seed uint64) (Plan, error) {
 	return plan, nil
 }
 
-// swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break a
-// promise.
+// swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break an
+// invariant.
 func swarmKinds() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(kinds())), func(name string) bool { return name == "collude" })
 }

@@ -103,8 +103,8 @@ func (r *run) report() *report.Report {
 	return rep
 }
 
-// follow enters the proofs of the liars, or those of the honest regions, in the timeline. It returns how long each took
-// until it was committed, and until it was attested.
+// follow enters the proofs of the Byzantine regions, or those of the honest regions, in the timeline. It returns how
+// long each took until it was committed, and until it was attested.
 func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (commit, attested []time.Duration) {
 	after := func(t time.Time) *report.Stages { // the first moment from t on, or else the last one
 		at := t.Sub(r.measure.began).Seconds()

@@ -166,7 +166,7 @@ func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
 		}
 	}
 
-	if s.chain.Outdated() { // only a liar takes a session's tip away
+	if s.chain.Outdated() { // only a Byzantine region takes a session's tip away
 		s.steps = nil
 	}
 	return follows

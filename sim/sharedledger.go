@@ -171,7 +171,7 @@ func (m *memo) close() (err error) {
 	return err
 }
 
-// sharedMirror is a node's copy of another region's ledger.
+// sharedMirror is a node's mirror of another region's ledger.
 type sharedMirror struct {
 	ledger *sharedLedger
 	mount  *mount

@@ -19,7 +19,7 @@ import (
 
 const (
 	progressInterval = 200 * time.Millisecond // real time
-	connectTime      = 2 * time.Second        // minimum time for nodes to connect once all regions are founded
+	connectTime      = 2 * time.Second        // minimum time for nodes to connect once all regions are bootstrapped
 )
 
 // Progress describes how far a run is.
@@ -34,7 +34,7 @@ type Progress struct {
 
 // Phases of a run.
 const (
-	PhaseBootstrap = "founding"    // nodes start and found their regions
+	PhaseBootstrap = "bootstrap"   // nodes start and bootstrap their regions
 	PhaseLaptops   = "laptops"     // joined laptops send their records, if the plan has any
 	PhaseSettle    = "settling"    // nodes connect, and operators register the agents
 	PhaseSafety    = "working"     // agents submit proofs, and faults happen
@@ -44,8 +44,8 @@ const (
 	PhaseClose     = "closing"
 )
 
-// Simulate runs a plan and returns a report, which includes violated promises. An error means that the run could not be
-// completed, for example because ctx ended; the report then covers what has happened, unless it is nil.
+// Simulate runs a plan and returns a report, which includes violated invariants. An error means that the run could not
+// be completed, for example because ctx ended; the report then covers what has happened, unless it is nil.
 //
 // Simulate starts its own synctest bubble, so it must not be called inside one. It calls progress, if that is not nil,
 // several times a second from a goroutine outside the bubble. Run one simulation at a time: it measures the memory of
@@ -453,7 +453,8 @@ func (r *run) event(what string) {
 	r.world.Auditor.Note("%s", what)
 }
 
-// sample adds a point to the report's timeline. Its proofs are counted at the end, when all liars are known.
+// sample adds a point to the report's timeline. Its proofs are counted at the end, when all Byzantine regions are
+// known.
 func (r *run) sample() {
 	up := r.world.running()
 	proofs := r.work.sum(r.work.agentGroups)

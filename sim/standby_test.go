@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// manyRegions is enough regions for the copies on voters that do not lead to be standbys.
+// manyRegions is enough regions for the mirrors on voters that do not lead to be standbys.
 const manyRegions = 18
 
-// TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' copies were
+// TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' mirrors were
 // standbys, and the regions must still vote.
 func TestAVoterThatStoodByTakesOver(t *testing.T) {
 	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *World) {
@@ -35,7 +35,7 @@ func TestAVoterThatStoodByTakesOver(t *testing.T) {
 
 		w.attested(t, 30*time.Second, names[0], w.submit(t, names[0], 3))
 		if standing, following := standing(); standing != 2*manyRegions || following != manyRegions*(manyRegions-1) {
-			t.Fatalf("%d voters stand by, %d copies of leaders follow", standing, following)
+			t.Fatalf("%d voters stand by, %d mirrors of leaders follow", standing, following)
 		}
 
 		for _, r := range names[13:] { // as many as a quorum can do without

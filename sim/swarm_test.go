@@ -93,7 +93,7 @@ func TestSwarmDraws(t *testing.T) {
 }
 
 // TestAByzantineRegionMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no
-// promise, also if the member was restarted before.
+// invariant, also if the member was restarted before.
 func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {
@@ -144,7 +144,7 @@ func TestStrangersFollowFromTheSeed(t *testing.T) {
 	}
 }
 
-// simulateFaults runs four regions with a voter and a member each. Every fault must take effect and break no promise.
+// simulateFaults runs four regions with a voter and a member each. Every fault must take effect and break no invariant.
 func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, data []byte), faults ...string) {
 	t.Helper()
 

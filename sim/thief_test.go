@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// removeAndSteal removes a founding voter. Its thief then serves the true ledger as the voter had it, and says that it
+// removeAndSteal removes a bootstrap voter. Its thief then serves the true ledger as the voter had it, and says that it
 // is current. The thief uses only the node's key.
 func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	t.Helper()
@@ -147,8 +147,8 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 	}
 }
 
-// TestARetiredFounderCannotRead: after its removal, a founder still reads every ledger. That ends when the document
-// retires its key.
+// TestARetiredFounderCannotRead: after its removal, a bootstrap voter still reads every ledger. That ends when the
+// document retires its key.
 func TestARetiredFounderCannotRead(t *testing.T) {
 	check.E2E(t)
 

@@ -87,7 +87,7 @@ func (t *tree) reachRoot(ctx context.Context) error {
 	return nil
 }
 
-// await waits until holds returns true. If that takes longer than the plan allows, the promise is violated.
+// await waits until holds returns true. If that takes longer than the plan allows, the invariant is violated.
 func (t *tree) await(ctx context.Context, p *invariantBase, what string, holds func() bool) error {
 	for began := time.Now(); !holds(); {
 		if time.Since(began) > t.plan.Liveness {

@@ -55,7 +55,8 @@ type work struct {
 	atOnce      []int                // number of regions that received a proof, for each second with a proof
 }
 
-// tally counts the proofs of one region. Regions are counted apart, because any of them may turn out to be a liar.
+// tally counts the proofs of one region. Regions are counted apart, because any of them may turn out to be a Byzantine
+// region.
 type tally struct {
 	proofs  report.Proofs  // without the counts that follow from acked
 	refused map[string]int // by gate

@@ -37,7 +37,7 @@ func TestWorkload(t *testing.T) {
 	const proofs, bad = 1500, 1500 / badEvery
 	rep := simulate(t, twoRegions(proofs))
 	if !rep.OK() || rep.Count(report.StatusNotChecked) != 0 {
-		t.Fatalf("broken: %v, promises: %v", rep.Broken, rep.Invariants)
+		t.Fatalf("broken: %v, invariants: %v", rep.Broken, rep.Invariants)
 	}
 
 	p := rep.Proofs

@@ -51,7 +51,7 @@ type World struct {
 	operators   map[string]*fsmtest.Sender // by region
 }
 
-// New creates a world and starts its nodes. When it returns, every region is founded and every node is ready.
+// New creates a world and starts its nodes. When it returns, every region is bootstrapped and every node is ready.
 func New(ctx context.Context, cfg Config) (w *World, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -105,7 +105,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		return w, err
 	}
 
-	err = w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
+	err = w.Await(ctx, "every region to be bootstrapped and its nodes to be ready", w.allReady())
 	return w, err
 }
 

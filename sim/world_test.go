@@ -40,7 +40,7 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)
 			t.Fatal(err)
 		}
 
-		t.Logf("founded after %v with %d goroutines", time.Since(start), runtime.NumGoroutine())
+		t.Logf("bootstrapped after %v with %d goroutines", time.Since(start), runtime.NumGoroutine())
 		defer func() {
 			if err := w.Auditor.Audit(); err != nil {
 				t.Error(err)

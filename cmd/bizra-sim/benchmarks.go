@@ -30,13 +30,13 @@ func newBenchmarksCommand() *cobra.Command {
 
 	known = append(known, growthName)
 	cmd := &cobra.Command{
-		Use:   "yardsticks",
+		Use:   "benchmarks",
 		Short: "Compare full-size runs with their limits",
-		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100
+		Long: `benchmarks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100
 turns, with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
 one is missed. The limits for wall time are for an idle machine with two processors.`,
-		Example: `  bizra-sim yardsticks
-  bizra-sim yardsticks --only world,growth --json`,
+		Example: `  bizra-sim benchmarks
+  bizra-sim benchmarks --only world,growth --json`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.benchmarks(cmd, known, only) },
 	}

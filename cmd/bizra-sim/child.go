@@ -37,7 +37,7 @@ func (s *settings) child(cmd *cobra.Command, flags ...string) (*report.Report, e
 	c.Stdout = &out
 	c.Stderr = cmd.ErrOrStderr()
 
-	// A run that breaks a promise exits with an error but has a report. So the error counts only without one.
+	// A run that breaks an invariant exits with an error but has a report. So the error counts only without one.
 	runErr := c.Run()
 	var rep report.Report
 	if err := json.Unmarshal(out.Bytes(), &rep); err != nil || rep.Schema != report.Schema {
@@ -76,7 +76,7 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 		rep, err = one.child(cmd, runFlags(cmd)...)
 		if rep != nil {
 			reports = append(reports, rep)
-			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken",
+			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d invariants broken",
 				i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
 		}
 

@@ -25,8 +25,8 @@ const (
 
 func usagef(format string, args ...any) error { return usage.Errorf(format, args...) }
 
-// errNotHeld means that the simulation was completed but a promise was broken.
-var errNotHeld = errors.New("a promise was broken; see the report")
+// errNotHeld means that the simulation was completed but an invariant was broken.
+var errNotHeld = errors.New("an invariant was broken; see the report")
 
 // run executes the command and returns the exit code.
 func run(ctx context.Context, args []string, out, errOut io.Writer) int {
@@ -58,14 +58,14 @@ func newRootCommand() *cobra.Command {
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
 between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
 FATE and a budget, and tool calls use licenses from the region's market. One proof in twenty is made to fail one gate.
-An auditor checks the promises of the system. A target is "Met" only if the run has tested it.
+An auditor checks the invariants of the system. A target is "Met" only if the run has tested it.
 
 Without flags, it simulates 10,000 nodes in 33 regions, which all work at once. A leader loses power, and a
 region signs two checkpoints that contradict each other. This takes about two minutes on two cores, and 4.8 GiB
 of memory, because identical work is shared between nodes. The lie needs 4 regions, and the crash 3 voters.
 Other scenarios have other faults and sizes. Flags override what a scenario says.
 
-Exit codes: 0 no promise was broken; 1 a promise was broken, or the run failed or was interrupted; 2 invalid
+Exit codes: 0 no invariant was broken; 1 an invariant was broken, or the run failed or was interrupted; 2 invalid
 arguments. Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 		Example: `  bizra-sim --nodes 10000                      # the default
   bizra-sim --nodes 400 --verbose              # takes seconds, and prints all figures
@@ -77,7 +77,7 @@ arguments. Ctrl-C stops the run and prints what there is. Press it again to exit
   bizra-sim --scenario tree --nodes 1000       # federations in three levels
   bizra-sim --swarm --seed 7                   # a small random federation with random faults
   bizra-sim scale --nodes 8e9                  # the tree for that many devices, and its costs
-  bizra-sim yardsticks                         # compares full-size runs with their limits`,
+  bizra-sim benchmarks                         # compares full-size runs with their limits`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return opts.simulate(cmd) },
 	}

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 // commands there are
 //
 //	exits CODE bizra-sim …    the command ends with this code
-//	field PATH TEST VALUE     the JSON object on the last command's output has this member, dots go
+//	field PATH TEST VALUE     the JSON object on the last command's output has this field, dots go
 //	                          into it; TEST is is, above, below
 func TestScripts(t *testing.T) {
 	check.E2E(t)
@@ -154,7 +154,7 @@ func TestFlags(t *testing.T) {
 		{"scale --nodes NaN", "must be 1 to 1e+12"},
 		{"scale --children 1", "must be 2 to"},
 		{"scale --measure twig", "must be all, or some of leaf, middle, root, tree"},
-		{"yardsticks --only 7", "must be one of world, turns, minute, 100, 30000, growth"},
+		{"benchmarks --only 7", "must be one of world, turns, minute, 100, 30000, growth"},
 	} {
 		var errOut strings.Builder
 		if code := run(t.Context(), strings.Fields(c.args), io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), c.says) {

@@ -236,8 +236,8 @@ func noteContents(cmd *cobra.Command, from backup.Dir) {
 	}
 }
 
-// voterAddress returns the address of a founding voter for a suggested command. If the document has none, it says where
-// to find one.
+// voterAddress returns the address of a bootstrap voter for a suggested command. If the document has none, it says
+// where to find one.
 func voterAddress(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok {
 		for _, v := range r.Voters {

@@ -382,7 +382,7 @@ func whyNotAttested(ctx context.Context, region *client.Client) string {
 	case status.Attestation.Evidence:
 		return "this region signed two contradicting statements, so the others do not vote for it"
 	case len(status.Attestation.Missing) > 0:
-		return fmt.Sprintf("%d seals wait for %d votes each; the votes of %v are missing; %s",
+		return fmt.Sprintf("%d checkpoints wait for %d votes each; the votes of %v are missing; %s",
 			status.Attestation.Waiting, status.Attestation.Needed, status.Attestation.Missing, stays)
 	}
 

@@ -39,7 +39,7 @@ func newDoctorCommand() *cobra.Command {
 		Short: "Find out why agents are not guarded in a folder, or what is wrong with a node",
 		Args:  cobra.ArbitraryArgs,
 		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command
-that does nothing. If bizra's hook denies that command, the CLI is governed there. This needs no model and no network,
+that does nothing. If bizra's hook denies that command, the CLI is guarded there. This needs no model and no network,
 because a server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
 switch it on.
@@ -176,14 +176,14 @@ func sandboxFinding(r *install.FolderCheck) finding {
 }
 
 func findingOf(r *install.FolderCheck) finding {
-	f := finding{Where: r.Folder, Check: r.CLI, State: stateOK, Text: "governed", Do: r.Advice}
+	f := finding{Where: r.Folder, Check: r.CLI, State: stateOK, Text: "guarded", Do: r.Advice}
 	switch {
-	case !r.Governed:
+	case !r.Guarded:
 		f.State = stateFault
-		f.Text = "not governed: " + r.Fault
+		f.Text = "not guarded: " + r.Fault
 	case r.How == doctor.Read:
 		f.State = stateWarning
-		f.Text = "governed by its settings, not proven: " + r.Fault
+		f.Text = "guarded by its settings, not proven: " + r.Fault
 	case r.Advice != "":
 		f.State = stateWarning
 	}

@@ -82,7 +82,7 @@ func newFederationShowCommand() *cobra.Command {
 prints the document itself. Before you trust a node's document, compare its digest with one from another source, or
 give that digest as --pin.
 
-The document lists the founding voters of each region. "bizra status" shows the current voters.`,
+The document lists the bootstrap voters of each region. "bizra status" shows the current voters.`,
 		Example: "  bizra federation show demo/federation.json\n" +
 			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
 		RunE: opts.run,
@@ -150,7 +150,7 @@ func printRegions(w io.Writer, doc *federation.Document) {
 		}
 
 		for _, v := range r.Voters {
-			fmt.Fprintf(w, "  founding voter %s\t%v\n", v.Name, v.NodeKey)
+			fmt.Fprintf(w, "  bootstrap voter %s\t%v\n", v.Name, v.NodeKey)
 			for _, a := range v.Addresses {
 				fmt.Fprintf(w, "    address\t%s/p2p/%v\n", a, p2p.PeerID(v.NodeKey))
 			}

@@ -70,7 +70,7 @@ The document in force is federation.json in the home of any node. To get it from
 	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
 		"`folder` for new keys; the region continues its ledger with them")
 	cmd.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil,
-		"peer ID, key or founder's name of a `node` to shut out; may be repeated")
+		"peer ID, key or bootstrap voter's name of a `node` to shut out; may be repeated")
 	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
 	cmd.Flags().StringVar(&opts.region, "region", "",
 		"region whose operators, keys, nodes or market change (default: the only region)")

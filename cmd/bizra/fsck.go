@@ -12,9 +12,9 @@ import (
 )
 
 type fsckOptions struct {
-	copyOf  string
-	scratch string
-	home    string
+	mirrorOf string
+	scratch  string
+	home     string
 }
 
 func newFsckCommand() *cobra.Command {
@@ -25,13 +25,13 @@ func newFsckCommand() *cobra.Command {
 		Args:  takes(),
 		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the
 root, the state, every session and every seal with the disk. It changes nothing. Stop the node first.`,
-		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --copy us",
+		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --mirror us",
 		RunE:    opts.run,
 	}
 
 	neededFlag(cmd, &opts.home, "home", "the node's home", "name the node's home")
-	cmd.Flags().StringVar(&opts.copyOf, "copy", "",
-		"check the copy of this other region's ledger instead of the node's own")
+	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
+		"check the mirror of this other region's ledger instead of the node's own")
 	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
 	return cmd
 }
@@ -40,10 +40,10 @@ func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	bar := newProgress(cmd, "checking", 100, false)
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
 	var report offline.FsckReport
-	if opts.copyOf == "" {
+	if opts.mirrorOf == "" {
 		report, err = offline.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
 	} else {
-		report, err = offline.FsckMirror(cmd.Context(), opts.home, opts.copyOf, opts.scratch, progress)
+		report, err = offline.FsckMirror(cmd.Context(), opts.home, opts.mirrorOf, opts.scratch, progress)
 	}
 
 	bar.done()
@@ -72,8 +72,8 @@ func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 
 	checked := filepath.Clean(opts.home)
-	if opts.copyOf != "" {
-		checked = fmt.Sprintf("the copy of region %s in %s", opts.copyOf, checked)
+	if opts.mirrorOf != "" {
+		checked = fmt.Sprintf("the mirror of region %s in %s", opts.mirrorOf, checked)
 	}
 
 	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n",

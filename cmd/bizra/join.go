@@ -75,7 +75,7 @@ func (opts *joinOptions) run(cmd *cobra.Command, args []string) error {
 
 	o := install.JoinOptions{Address: strings.Join(args, ""), Name: opts.name}
 	if !dir.HasRegion() {
-		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\n"+
+		return fmt.Errorf("your agents are not guarded yet: run `bizra up` first\n"+
 			"To run a node in the peer network instead, use `bizra node --join %s`",
 			format.Shell(cmp.Or(o.Address, "MULTIADDR")))
 	}

@@ -53,9 +53,9 @@ func writeLaptop(w io.Writer, status *install.Status) {
 		line("", "run `make up` in the folder that you built bizra in, or `bizra down` to stop guarding")
 	}
 
-	line("governed", "%s", cmp.Or(strings.Join(status.Governed, ", "), "no agent CLI"))
-	if len(status.Ungoverned) > 0 && !status.Stopped {
-		line("", "NOT %s: run `bizra up`", strings.Join(status.Ungoverned, ", "))
+	line("guarded", "%s", cmp.Or(strings.Join(status.Guarded, ", "), "no agent CLI"))
+	if len(status.Unguarded) > 0 && !status.Stopped {
+		line("", "NOT %s: run `bizra up`", strings.Join(status.Unguarded, ", "))
 	}
 
 	for _, c := range status.Off {

@@ -185,7 +185,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 }
 
 func noteNoCalls(cmd *cobra.Command) {
-	text := "There are no calls yet. They appear here when a governed agent uses a tool."
+	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		isFilter := f.Name != "node" && f.Name != "token" && f.Name != "limit"
 		if isFilter {

@@ -100,7 +100,7 @@ that runs. The region then continues that voter's ledger. Use it for a region th
 evidence because it signed two contradicting statements.
 
 The new keys are in the voter's home. The document says which entries the region keeps, and the others compare them
-with their copies. An operator of another region proposes the document, and the others approve it.
+with their mirrors. An operator of another region proposes the document, and the others approve it.
 
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
 		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
@@ -225,7 +225,7 @@ func (opts *regionRecoverOptions) confirmLosses(
 ) error {
 	for _, name := range slices.Sorted(maps.Keys(report.Unread)) {
 		note(cmd,
-			"the copy of the ledger in region %s cannot be read: %s. It may have more entries, "+
+			"the mirror of the ledger in region %s cannot be read: %s. It may have more entries, "+
 				"which are lost if you continue",
 			name, report.Unread[name])
 	}

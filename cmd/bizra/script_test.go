@@ -191,7 +191,7 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	}
 }
 
-// field sets a variable to a member of the JSON object on the last command's output.
+// field sets a variable to a field of the JSON object on the last command's output.
 func field(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: field VARIABLE MEMBER")

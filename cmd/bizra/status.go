@@ -21,7 +21,7 @@ func newStatusCommand() *cobra.Command {
 	ofNode := shows(opts, (*client.Client).Status, printStatus)
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show how your agents are governed, or the state of a node and its region",
+		Short: "Show how your agents are guarded, or the state of a node and its region",
 		Args:  takes(),
 		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the
 newest calls. With --node or $BIZRA_NODE, or if you never ran "bizra up", it shows a node and its region.`,
@@ -63,7 +63,7 @@ func printStatus(out io.Writer, status *client.Status) {
 	columns := tabwriter.NewWriter(out, len("votes missing")+2, 8, 2, ' ', 0)
 	fmt.Fprintf(columns, "node\t%s, %s of region %s of %s, %s\n",
 		status.Node, status.Role, status.Region, status.Federation, ready)
-	fmt.Fprintf(columns, "program\t%s, started %s\n", status.Program, status.Started)
+	fmt.Fprintf(columns, "version\t%s, started %s\n", status.Program, status.Started)
 	fmt.Fprintf(columns, "peer id\t%s\n", status.PeerID)
 	for _, a := range status.Addresses {
 		fmt.Fprintf(columns, "address\t%s\n", a)
@@ -123,8 +123,8 @@ func printLedger(w io.Writer, s *client.Status) {
 	}
 
 	if seal := s.Ledger.Seal; seal != nil {
-		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n",
-			seal.Number, entries(seal.Size), describe.LogTime(seal.Time.String()), seal.State)
+		fmt.Fprintf(w, "state hash\t%s after %s, at %s\n",
+			seal.State, entries(seal.Size), describe.LogTime(seal.Time.String()))
 	}
 }
 
@@ -203,7 +203,7 @@ func printAttestation(w io.Writer, status *client.Status) {
 	case attestation.Needed == 0:
 	case attestation.Waiting > 0:
 		certified += fmt.Sprintf("; %s for the votes of %s",
-			format.Count(attestation.Waiting, "seal waits", "seals wait"),
+			format.Count(attestation.Waiting, "checkpoint waits", "checkpoints wait"),
 			format.Count(attestation.Needed, "other region", "other regions"))
 	case attestation.Attested < status.Ledger.Size:
 		certified += "; the next certificate covers " + format.Count(status.Ledger.Size-attestation.Attested,
@@ -272,7 +272,7 @@ func votesText(r *client.RegionStatus) string {
 		}
 	}
 
-	add(r.Missing > 0, "%d of our seals lack its vote", r.Missing)
+	add(r.Missing > 0, "%d of our checkpoints lack its vote", r.Missing)
 	add(r.Waiting > 0, "%d of its checkpoints wait for our vote", r.Waiting)
 	add(r.Pending,
 		"pending: it gets no votes until we have taken over the locks on it from before the document changed")

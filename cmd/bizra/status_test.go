@@ -105,9 +105,9 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			func(s *install.Status) { s.HookBroken = "/x/bizra-hook" },
 			"calls of your agents are blocked: /x/bizra-hook is missing",
 		},
-		"nothing governed": {func(s *install.Status) { s.Governed = nil }, "governed   no agent CLI"},
-		"one CLI not governed": {
-			func(s *install.Status) { s.Ungoverned = []string{"Codex"} }, "NOT Codex: run `bizra up`",
+		"nothing guarded": {func(s *install.Status) { s.Guarded = nil }, "guarded    no agent CLI"},
+		"one CLI not guarded": {
+			func(s *install.Status) { s.Unguarded = []string{"Codex"} }, "NOT Codex: run `bizra up`",
 		},
 		"settings are broken": {
 			func(s *install.Status) { s.Faults = []string{"x cannot have the hook"} },
@@ -147,10 +147,10 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		},
 	} {
 		s := &install.Status{
-			Process:  7,
-			Log:      "tail log",
-			Governed: []string{"Claude Code"},
-			Region:   userdir.LocalRegion,
+			Process: 7,
+			Log:     "tail log",
+			Guarded: []string{"Claude Code"},
+			Region:  userdir.LocalRegion,
 		}
 
 		show := func() string {

@@ -44,7 +44,7 @@ Agents send the actions session.open, session.transition, session.branch, sessio
 pattern.elevate, approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and
 market.pay. docs/reference/protocol.md has their data, and the actions of operators.
 
-The ledger is permanent, and other regions copy it. So submit replaces free text in a payload (reason, intent, input,
+The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, intent, input,
 descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
 erases it with "bizra text". With --texts none, submit does not send the text. With --texts plain, the text stays in
 the envelope, and nobody can ever erase it.

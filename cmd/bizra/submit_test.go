@@ -204,7 +204,7 @@ func TestSubmitWaits(t *testing.T) {
 	}{
 		client.FinalityAttested: {2, ""},
 		client.FinalityCommitted: {
-			1, "not attested within 1s: 2 seals wait for 2 votes each; the votes of [b c] are missing",
+			1, "not attested within 1s: 2 checkpoints wait for 2 votes each; the votes of [b c] are missing",
 		},
 	} {
 		var in, out bytes.Buffer

@@ -28,7 +28,7 @@ func guesses() map[string]string {
 		"connect": "`bizra node --join` joins a peer network, and `bizra join` sends your " +
 			"agents' records to a region",
 		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
-		"ui|web|dashboard|browse":          "`bizra open` shows the pages in a browser",
+		"ui|web|dashboard|browse":          "`bizra open` shows the web UI in a browser",
 		"observe|enforce": "`bizra hook mode observe` denies nothing, " +
 			"and `bizra hook mode enforce` denies again",
 		"rules|policy":              "`bizra constitution` has the commands for the rules",
@@ -90,7 +90,7 @@ func lookalikes() map[string]string {
 		"node": "`bizra node --join MULTIADDR` runs a peer. " +
 			"To only send your agents' records to a region, use `bizra join MULTIADDR`.",
 		"open":               "To check a text against a digest in a proof, use `bizra hook open`.",
-		"hook open":          "To see the pages in a browser, use `bizra open`.",
+		"hook open":          "To see the web UI in a browser, use `bizra open`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
 		"federation approve": "To approve a call of an agent, use `bizra approve`.",
 		"token":              "To create a token with a role, for nodes with --tokens, use `bizra token add`.",

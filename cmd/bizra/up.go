@@ -108,18 +108,18 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 
 func writeUp(w io.Writer, r *install.UpResult) {
 	fmt.Fprintf(w, "service    running; %s\n", r.Restarts)
-	if len(r.Governed) == 0 {
+	if len(r.Guarded) == 0 {
 		fmt.Fprintf(w,
-			"governed   no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
+			"guarded    no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
 	} else {
-		fmt.Fprintf(w, "governed   %s: every folder of this user\n", strings.Join(r.Governed, ", "))
+		fmt.Fprintf(w, "guarded    %s: every folder of this user\n", strings.Join(r.Guarded, ", "))
 	}
 
 	for _, off := range r.Off {
 		fmt.Fprintf(w, "           but NOT %s\n", visible(off))
 	}
 
-	if r.Memory && len(r.Governed) > 0 {
+	if r.Memory && len(r.Guarded) > 0 {
 		fmt.Fprintf(w, "memory     remember, recall and forget, from each CLI's next start on\n")
 	}
 
@@ -145,7 +145,7 @@ func writeMCPClients(w io.Writer, clients []*agentcli.MCPClient) {
 			}
 		}
 
-		line("%s; governed from the client's next start on", c.Wrapped...)
+		line("%s; guarded from the client's next start on", c.Wrapped...)
 		line("NOT %s: run `bizra up --wrap-mcp`", c.Unwrapped...)
 		line("NOT %s", c.Left...)
 		if c.Fault != "" {
@@ -207,5 +207,5 @@ func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	result := map[string]any{"home": string(dir), "purged": opts.purge}
-	return showf(cmd, result, "service    stopped; it does not start again\ngoverned   nothing\nrecords    %s\n", where)
+	return showf(cmd, result, "service    stopped; it does not start again\nguarded    nothing\nrecords    %s\n", where)
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// mirrorsOn copies region a's ledger on a host and stores the copy on disk.
+// mirrorsOn mirrors region a's ledger on a host and stores the mirror on disk.
 func mirrorsOn(
 	t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID,
 ) *Mirrors {
@@ -45,19 +45,19 @@ func mirrorsOn(
 
 func (c *Mirror) reaches(t testing.TB, o *origin) {
 	t.Helper()
-	check.Eventually(t, patience, "the copy has all of its origin", func() bool {
+	check.Eventually(t, patience, "the mirror has all of its origin", func() bool {
 		return c.Status().Size == o.m.Size()
 	})
-	check.Eventually(t, patience, "the copy has the newest seal", func() bool {
+	check.Eventually(t, patience, "the mirror has the newest seal", func() bool {
 		seal := c.Status().Seal
 		return seal != nil && seal.Size == o.m.Size()
 	})
 	mirrored(t, o, c)
 }
 
-// TestMirrorsOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts.
-// The copy restarts from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end,
-// the origin lies.
+// TestMirrorsOverLibp2p lets a voter of region b mirror region a's ledger, with real access rules. The origin restarts.
+// The mirror restarts from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the
+// end, the origin lies.
 func TestMirrorsOverLibp2p(t *testing.T) {
 	check.E2E(t)
 
@@ -77,13 +77,13 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.grow(10).seal()
-	check.Eventually(t, patience, "the copy misses its peer", func() bool { return !s.Of("a").Status().Following })
+	check.Eventually(t, patience, "the mirror misses its peer", func() bool { return !s.Of("a").Status().Following })
 	listed = newHost(t, fed.Nodes["a"][0], overTCP)
 	knows(copying, listed)
 	serveOn(t, o, listed)
 	s.Of("a").reaches(t, o)
 
-	// The origin's voters change. The new voter may follow b as soon as b's copy of a lists it.
+	// The origin's voters change. The new voter may follow b as soon as b's mirror of a lists it.
 	b := newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(5).seal()
 	serveOn(t, b, copying, func(c *ServerConfig) {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
@@ -108,10 +108,10 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 	f.reaches(t, b)
 	f.stop(t)
 
-	// The copy restarts twice. The second time, its disk is damaged.
+	// The mirror restarts twice. The second time, its disk is damaged.
 	closeMirrors(t, s)
 	s = mirrorsOn(t, fed, copying, dir, onRefused, listed.ID())
-	check.Eventually(t, patience, "the copy is open again", func() bool { return s.Of("a").Status().Open })
+	check.Eventually(t, patience, "the mirror is open again", func() bool { return s.Of("a").Status().Open })
 	if st := s.Of("a").Status(); st.Size != o.m.Size() || st.Seal == nil || st.Rebuilt != 0 {
 		t.Fatalf("from its disk it has %+v", st)
 	}
@@ -166,7 +166,7 @@ func damage(t *testing.T, dir string) {
 	}
 }
 
-// Nobody signs the time of a region's founding, and no later entry depends on it. If a voter changes it, the next seal
+// Nobody signs the time of a region's bootstrap, and no later entry depends on it. If a voter changes it, the next seal
 // and the other voters reveal that the ledger is different.
 func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
@@ -208,8 +208,8 @@ func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 }
 
 // TestAVoterThatSaysThatClocksWereAhead has a voter that moves a log time by a year and claims that its region's clocks
-// are right again. The copy must not wait for a year. It finds that the other voters have another ledger, and is built
-// again. The region is not blamed.
+// are right again. The mirror must not wait for a year. It finds that the other voters have another ledger, and is
+// built again. The region is not blamed.
 func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -247,9 +247,9 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 	})
 }
 
-// TestAMirrorIsKeptForWhatWasVotedForAlone checks when a copy is kept that differs from its region. If only entries
-// after the last vote differ, they may be one peer's lie, so the copy is discarded. If the region has rewritten entries
-// that were voted for, the copy may be the last one with them, so it is kept.
+// TestAMirrorIsKeptForWhatWasVotedForAlone checks when a mirror is kept that differs from its region. If only entries
+// after the last vote differ, they may be one peer's lie, so the mirror is discarded. If the region has rewritten
+// entries that were voted for, the mirror may be the last one with them, so it is kept.
 func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 	for name, common := range map[string]int{
 		"a lie after the vote":                        40,
@@ -278,7 +278,7 @@ func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 			s = copies()
 			pass(5 * time.Minute)
 			if err := s.Of("a").Read(func(*fsm.View) error { return nil }); err != nil {
-				t.Errorf("%s: the copy cannot be read: %v", name, err)
+				t.Errorf("%s: the mirror cannot be read: %v", name, err)
 			}
 
 			_, discarded := d.count("a")

@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// BenchmarkCatchUp commits gated transitions like a leader, but without Raft and its disk. Then a copy in another
-// region fetches and executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s.
-// The first batch opens the sessions.
+// BenchmarkCatchUp commits gated transitions like a leader, but without Raft and its disk. Then a mirror in another
+// region fetches and executes all of them. Both use Pebble. The mirror can keep up if followed/s is at least
+// committed/s. The first batch opens the sessions.
 func BenchmarkCatchUp(b *testing.B) {
 	const proofs, batch, sealEvery = 16384, 64, 4096
 	fed := fsmtest.New(2, 3, fsmtest.DefaultRules, fsmtest.Open)
@@ -105,7 +105,7 @@ func pebbleOrigin(b *testing.B, fed *fsmtest.Federation) *origin {
 	return o
 }
 
-// catchUp follows an origin with an empty copy until the copy has all entries.
+// catchUp follows an origin with an empty mirror until the mirror has all entries.
 func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 	dir := b.TempDir()
 	ctx, cancel := context.WithCancel(context.Background())

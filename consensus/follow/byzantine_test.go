@@ -83,7 +83,7 @@ func lies() []lie {
 		{"another log time", leftEntry, forge(40, `"time":1772452800010`, `"time":1772452799999`)},
 		{"another index", leftEntry, forge(40, `"index":40`, `"index":41`)},
 		{"another region in the entry", leftEntry, forge(40, `"region":"a","time"`, `"region":"b","time"`)},
-		{"another founding document", leftEntry, forge(0, `"document_digest":"`, `"document_digest":"0`)},
+		{"another bootstrap document", leftEntry, forge(0, `"document_digest":"`, `"document_digest":"0`)},
 		{"an unknown state version", leftEntry, forge(0, `"state_version":`, `"state_version":9`)},
 		{"an entry of a later program", leftEntry, forge(40, `"v":1}`, `"v":2}`)},
 		{"white space in an entry", leftEntry, forge(40, `"v":1}`, `"v":1 }`)},

@@ -65,8 +65,8 @@ func (p *faulty) serve(ctx context.Context, s Stream) error {
 			switch fr.Kind {
 			case frameEntries:
 				e := fr.Entries[f.at%len(fr.Entries)]
-				// Do not change the log time. Nobody signs the time of the founding, so only the next seal would reveal
-				// the change.
+				// Do not change the log time. Nobody signs the time of the bootstrap, so only the next seal would
+				// reveal the change.
 				e[f.at%bytes.LastIndex(e, []byte(`"time":`))] ^= p.mask
 			case frameSeal:
 				fr.Seal.State[f.at%32] ^= p.mask

@@ -316,7 +316,7 @@ func TestReplicaThatDivergedStops(t *testing.T) {
 			}
 			return m
 		}, "its first 51 entries have root", true},
-		{"the founding document is another", func(t *testing.T, o *origin) *fsm.Machine {
+		{"the bootstrap document is another", func(t *testing.T, o *origin) *fsm.Machine {
 			return replicaOf(t, fsmtest.New(2, 3), "a")
 		}, "this node does not have document", false},
 	} {

@@ -57,7 +57,7 @@ func (r *Refused) Most() bool { return r.Agreeing > r.Peers/2 }
 
 // ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The
 // replica must be built again to follow them.
-var ErrForked = errors.New("the region has another ledger than this copy")
+var ErrForked = errors.New("the region has another ledger than this mirror")
 
 // forked is an [ErrForked] with the number of peers that agree.
 type forked struct {

@@ -47,8 +47,8 @@ func (a *abroad) told() []*Refused {
 	return append([]*Refused(nil), a.refused...)
 }
 
-// TestARegionBootstrappedJustNow follows a region that is not founded yet. The follower must stay with its first voter,
-// and leave it only if no ledger appears.
+// TestARegionBootstrappedJustNow follows a region that is not bootstrapped yet. The follower must stay with its first
+// voter, and leave it only if no ledger appears.
 func TestARegionBootstrappedJustNow(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
@@ -173,7 +173,7 @@ func remake(t *testing.T, f *frame, index int64, change func(e *fsm.Entry)) bool
 }
 
 // TestAByzantineRegionIsReportedAndAskedAgain lets all voters of the origin send the same lie, and later the truth. The
-// copying node must continue to work.
+// mirroring node must continue to work.
 func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	forging := func(index int64, text, instead string) func(*testing.T, *frame) bool {
 		return func(t *testing.T, f *frame) bool { return rewrite(t, f, index, text, instead) }
@@ -193,7 +193,7 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 			func(t *testing.T, f *frame) bool { return shift(t, f, 40, -1) },
 		},
 		{
-			"a log time before the founding", RefusedTime, 1,
+			"a log time before the bootstrap", RefusedTime, 1,
 			func(t *testing.T, f *frame) bool { return shift(t, f, 1, -1000) },
 		},
 		{"no entry", RefusedForm, 40, forging(40, `"v":1}`, `"v":1 }`)},
@@ -271,7 +271,7 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	}
 }
 
-// TestALedgerOfANewerVersionBlamesNobody checks that the copy reports an unknown state version as this program's
+// TestALedgerOfANewerVersionBlamesNobody checks that the mirror reports an unknown state version as this program's
 // problem.
 func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
@@ -293,7 +293,7 @@ func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 	})
 }
 
-// A single lying voter may delay the copy by a second, but its region must not be blamed.
+// A single Byzantine voter may delay the mirror by a second, but its region must not be blamed.
 func TestOneByzantineVoterIsNotItsRegion(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -379,7 +379,7 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 	}
 }
 
-// TestARegionWhoseClocksWereAheadIsFollowedAgain checks that the copy continues as soon as the region's clocks are
+// TestARegionWhoseClocksWereAheadIsFollowedAgain checks that the mirror continues as soon as the region's clocks are
 // right.
 func TestARegionWhoseClocksWereAheadIsFollowedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
@@ -432,7 +432,7 @@ func TestAFastRegionIsFollowedLate(t *testing.T) {
 	})
 }
 
-// If only one voter's entries are too far in the future, the copy must follow another one.
+// If only one voter's entries are too far in the future, the mirror must follow another one.
 func TestAnEarlyPeerDoesNotHoldUpTheOthers(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}

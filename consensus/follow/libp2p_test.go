@@ -129,7 +129,7 @@ func noGoroutines(t testing.TB) {
 		stacks := string(buf[:runtime.Stack(buf, true)])
 		for _, g := range strings.Split(stacks, "\n\n") {
 			if strings.Contains(g, "/consensus/follow.(*Follower)") || strings.Contains(g, "/consensus/follow.(*Server)") ||
-				strings.Contains(g, "/consensus/follow.(*Copy)") || strings.Contains(g, "/consensus/follow.(*sender)") || strings.Contains(g, "/consensus/follow.awaitLeave") {
+				strings.Contains(g, "/consensus/follow.(*Mirror)") || strings.Contains(g, "/consensus/follow.(*sender)") || strings.Contains(g, "/consensus/follow.awaitLeave") {
 				return false
 			}
 		}

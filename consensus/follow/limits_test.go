@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestPausedMirror checks that a paused copy does not grow, can still be read, and catches up afterward.
+// TestPausedMirror checks that a paused mirror does not grow, can still be read, and catches up afterward.
 func TestPausedMirror(t *testing.T) {
 	for _, standby := range []bool{false, true} {
 		bubble(t, func(t *testing.T, n *mesh) {
@@ -37,7 +37,7 @@ func TestPausedMirror(t *testing.T) {
 
 			before := after(time.Second)
 			if before.Size != size() {
-				t.Fatalf("standby %v: the copy has %d of %d entries", standby, before.Size, size())
+				t.Fatalf("standby %v: the mirror has %d of %d entries", standby, before.Size, size())
 			}
 
 			full.Store(true)
@@ -47,10 +47,10 @@ func TestPausedMirror(t *testing.T) {
 				t.Errorf("standby %v: while paused: %+v", standby, st)
 			}
 			if err := s.Of("a").Read(func(*fsm.View) error { return nil }); err != nil {
-				t.Errorf("standby %v: a paused copy cannot be read: %v", standby, err)
+				t.Errorf("standby %v: a paused mirror cannot be read: %v", standby, err)
 			}
 
-			s.SetStandby(!standby) // leadership changes; a paused copy must not delay the others, or the shutdown
+			s.SetStandby(!standby) // leadership changes; a paused mirror must not delay the others, or the shutdown
 			if st := after(3 * pauseCheck); st.Size != before.Size || st.Paused != "the disk is full" {
 				t.Errorf("standby %v: while paused in the other mode: %+v", standby, st)
 			}
@@ -66,7 +66,7 @@ func TestPausedMirror(t *testing.T) {
 	}
 }
 
-// TestDamagedMirrorMakesRoom checks that a damaged copy is discarded while copies are paused for lack of disk space.
+// TestDamagedMirrorMakesRoom checks that a damaged mirror is discarded while mirrors are paused for lack of disk space.
 func TestDamagedMirrorMakesRoom(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		d := newDisks(openFed())
@@ -83,7 +83,7 @@ func TestDamagedMirrorMakesRoom(t *testing.T) {
 		<-time.After(3 * pauseCheck)
 		synctest.Wait()
 		if _, discarded := d.count("a"); discarded == 0 {
-			t.Errorf("the copy is still there: %+v", s.Of("a").Status())
+			t.Errorf("the mirror is still there: %+v", s.Of("a").Status())
 		}
 		closeMirrors(t, s)
 	})

@@ -20,15 +20,15 @@ import (
 // Errors of a [Mirror].
 var (
 	// ErrNoMirror means that the mirror is not open.
-	ErrNoMirror = errors.New("the copy of that region's ledger is not open")
+	ErrNoMirror = errors.New("the mirror of that region's ledger is not open")
 
-	errPaused = errors.New("the copy is paused")
-	errKept   = errors.New("the region has rewritten its ledger; this copy is kept, " +
+	errPaused = errors.New("the mirror is paused")
+	errKept   = errors.New("the region has rewritten its ledger; this mirror is kept, " +
 		"because this region voted for its entries")
 )
 
-// Mirror is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe
-// for concurrent use.
+// Mirror is a replica of another region's ledger and state, computed by executing all entries again. Its methods are
+// safe for concurrent use.
 type Mirror struct {
 	region  string
 	set     *Mirrors
@@ -76,10 +76,10 @@ type MirrorStatus struct {
 func newMirror(s *Mirrors, region string) *Mirror {
 	c := &Mirror{region: region, set: s, feed: NewFeed(0), soundAt: -1}
 	c.status.Region = region
-	c.metrics = instrument.New(s.cfg.Metrics, "bizra_copy", of(region))
+	c.metrics = instrument.New(s.cfg.Metrics, "bizra_mirror", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total",
-		"Times that the copy of another region's ledger was discarded and built again.")
-	c.metrics.Flag("open", "1 while the copy of another region's ledger is open.", func() bool {
+		"Times that the mirror of another region's ledger was discarded and built again.")
+	c.metrics.Flag("open", "1 while the mirror of another region's ledger is open.", func() bool {
 		return c.Status().Open
 	})
 	c.metrics.Flag("paused", "1 while another region's ledger is not copied, "+
@@ -131,7 +131,7 @@ func (c *Mirror) Suspect(err error) {
 
 // run follows the region until ctx ends. After a failure it waits, and then opens or rebuilds the mirror.
 func (c *Mirror) run(ctx context.Context) {
-	log := c.set.cfg.Logger.With("copy_of", c.region)
+	log := c.set.cfg.Logger.With("mirror_of", c.region)
 	for ctx.Err() == nil {
 		if waited := c.paused(ctx); waited {
 			continue
@@ -154,10 +154,11 @@ func (c *Mirror) run(ctx context.Context) {
 		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
 		if c.discarding != nil {
 			wait = max(0, time.Until(c.notBefore))
-			log.Error("the copy of another region's ledger will be discarded and built again",
+			log.Error("the mirror of another region's ledger will be discarded and built again",
 				"wait", wait, "error", err)
 		} else {
-			log.Error("the copy of another region's ledger failed and will be opened again", "wait", wait, "error", err)
+			log.Error("the mirror of another region's ledger failed and will be opened again",
+				"wait", wait, "error", err)
 		}
 
 		if errors.Is(err, errKept) {
@@ -263,7 +264,7 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("find out whether the copy must be kept: %w", err)
+		return fmt.Errorf("find out whether the mirror must be kept: %w", err)
 	}
 
 	// Later entries may be one peer's lie. Discarding them loses nothing.
@@ -299,7 +300,7 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 
 	if c.discarding != nil {
 		if err := c.set.cfg.Discard(c.region); err != nil {
-			return nil, fmt.Errorf("discard the copy of region %q: %w", c.region, err)
+			return nil, fmt.Errorf("discard the mirror of region %q: %w", c.region, err)
 		}
 
 		c.discarding = nil
@@ -318,7 +319,7 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 
 	replica, err := c.set.cfg.Open(c.region)
 	if err != nil {
-		return nil, fmt.Errorf("open the copy of region %q: %w", c.region, err)
+		return nil, fmt.Errorf("open the mirror of region %q: %w", c.region, err)
 	}
 	if c.suspect {
 		if err := c.check(ctx, replica); err != nil {

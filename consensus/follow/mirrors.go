@@ -27,7 +27,7 @@ const opensMax = 4 // mirrors that are opened or checked at the same time
 
 // ErrMirrorUnusable is wrapped by errors of [MirrorsConfig.Open] if the data can't be used, because it is damaged or
 // from another program. The mirror is then discarded and built again. After other errors, it is opened again later.
-var ErrMirrorUnusable = errors.New("this copy cannot be used")
+var ErrMirrorUnusable = errors.New("this mirror cannot be used")
 
 // MirrorReplica is the replica of a mirror.
 type MirrorReplica interface {

@@ -33,7 +33,7 @@ func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		mirrored(t, a, s.Of("a"))
 		mirrored(t, b, s.Of("b"))
 		if s.Of("c") != nil {
-			t.Error("a region that is not copied has a copy")
+			t.Error("a region that is not copied has a mirror")
 		}
 
 		for i, st := range s.Status() {
@@ -72,8 +72,8 @@ func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 	})
 }
 
-// TestADamagedMirrorBlamesItself changes a copy's state. Re-execution then differs from what the origin sends, but the
-// copy must not blame the origin.
+// TestADamagedMirrorBlamesItself changes a mirror's state. Re-execution then differs from what the origin sends, but
+// the mirror must not blame the origin.
 func TestADamagedMirrorBlamesItself(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -90,14 +90,14 @@ func TestADamagedMirrorBlamesItself(t *testing.T) {
 		closeMirrors(t, s)
 		forgetSession(t, d.stores["a"], "s50")
 
-		// The origin's next proof opens the same session again. Only the damaged copy accepts that.
+		// The origin's next proof opens the same session again. Only the damaged mirror accepts that.
 		o.opened--
 		o.apply(fsm.EncodeProofs(o.now, [][]byte{o.proof().Canonical()}))
 		o.grow(5).seal()
 		s = startMirrors(t, d, told, n, regions)
 		pass(2 * time.Minute)
 		if _, discarded := d.count("a"); discarded != 1 {
-			t.Fatalf("the copy was discarded %d times: %+v", discarded, s.Of("a").Status())
+			t.Fatalf("the mirror was discarded %d times: %+v", discarded, s.Of("a").Status())
 		}
 
 		mirrored(t, o, s.Of("a"))
@@ -174,7 +174,7 @@ func TestMirrorsThatCannotBeUsedAreBuiltAnew(t *testing.T) {
 	}
 }
 
-// If a copy's disk fails, it is opened again after a pause and checked. Other copies are not delayed.
+// If a mirror's disk fails, it is opened again after a pause and checked. Other mirrors are not delayed.
 func TestAMirrorWhoseDiskFails(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
@@ -262,7 +262,7 @@ func TestAMirrorOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 
 var errBusy = &fs.PathError{Op: "open", Path: "000123.sst", Err: syscall.EMFILE}
 
-// TestAMirrorOutlastsAMachineThatIsBusy checks that a copy is not discarded if the process has too many open files or
+// TestAMirrorOutlastsAMachineThatIsBusy checks that a mirror is not discarded if the process has too many open files or
 // no memory.
 func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
@@ -282,7 +282,7 @@ func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 		pass(2 * time.Minute)
 		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || reading.Load() {
-			t.Errorf("opened by a busy machine, a sound copy was discarded %d times", discarded)
+			t.Errorf("opened by a busy machine, a sound mirror was discarded %d times", discarded)
 		}
 
 		looking.Store(true)
@@ -290,7 +290,7 @@ func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 		pass(2 * time.Minute)
 		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || looking.Load() {
-			t.Errorf("looked through by a busy machine, a sound copy was discarded %d times", discarded)
+			t.Errorf("looked through by a busy machine, a sound mirror was discarded %d times", discarded)
 		}
 		closeMirrors(t, s)
 	})

@@ -18,12 +18,12 @@ import (
 	"github.com/bizra/bizra/fsm/store/storetest"
 )
 
-// disk is a store that stays open when a copy is closed.
+// disk is a store that stays open when a mirror is closed.
 type disk struct{ store.Store }
 
 func (disk) Close() error { return nil }
 
-// disks has the stores of a node's copies, and counts what happens to them.
+// disks has the stores of a node's mirrors, and counts what happens to them.
 type disks struct {
 	mu        sync.Mutex
 	fed       *fsmtest.Federation
@@ -106,7 +106,7 @@ func mirrorsConfig(h host.Host) MirrorsConfig {
 	}
 }
 
-// startMirrors copies regions over a mesh. Each region has its own peers.
+// startMirrors mirrors regions over a mesh. Each region has its own peers.
 func startMirrors(
 	t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig),
 ) *Mirrors {
@@ -134,7 +134,7 @@ func startMirrors(
 	return NewMirrors(cfg)
 }
 
-// mirrored fails unless the copy has exactly the origin's ledger.
+// mirrored fails unless the mirror has exactly the origin's ledger.
 func mirrored(t testing.TB, o *origin, c *Mirror) {
 	t.Helper()
 	want, err := o.m.View()

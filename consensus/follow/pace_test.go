@@ -35,7 +35,7 @@ func TestNoRegionStopsAnother(t *testing.T) {
 		"dead or paused":               {between: time.Second},
 		"slow, whatever lag it claims": {entries: 200, each: time.Millisecond, between: time.Second},
 		"a few entries that take long": {entries: 1, each: time.Second},
-		"a flood, or a new copy":       {entries: 100, each: time.Millisecond, want: 500},
+		"a flood, or a new mirror":     {entries: 100, each: time.Millisecond, want: 500},
 		"a flood of large entries":     {entries: 10, bytes: 9 * workBytes, each: 10 * time.Millisecond, want: 500},
 		"a flood of costly entries":    {entries: 10, each: 8 * time.Millisecond, want: paceMin},
 	} {

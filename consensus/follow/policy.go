@@ -101,7 +101,7 @@ func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64
 		return "" // the disk monitor reports this
 	}
 	if used := folderBytes(dir); used > free {
-		return fmt.Sprintf("its copy takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free>>20)
+		return fmt.Sprintf("its mirror takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free>>20)
 	}
 	return ""
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestAMirrorThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its
+// TestAMirrorThatLagsIsKept: the mirror does not have the region's last vote yet. It has earlier votes, perhaps as its
 // last entry.
 func TestAMirrorThatLagsIsKept(t *testing.T) {
 	fed := fsmtest.New(2, 1)
@@ -56,7 +56,7 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 		want int64
 	}{{"up to date", b.View(), last.Size}, {"behind", lags, first.Size}} {
 		if keep, err := toKeep(c.v); err != nil || keep != c.want {
-			t.Errorf("a copy that is %s: kept %v, %v", c.name, keep, err)
+			t.Errorf("a mirror that is %s: kept %v, %v", c.name, keep, err)
 		}
 	}
 
@@ -86,11 +86,11 @@ func TestAMirrorLeavesRoom(t *testing.T) {
 		return regions
 	}
 	if got := stopped(); got != nil {
-		t.Errorf("with enough room, the copies of %v stop", got)
+		t.Errorf("with enough room, the mirrors of %v stop", got)
 	}
 
 	free = 100
 	if got := stopped(); !slices.Equal(got, []string{"large"}) {
-		t.Errorf("the copies of %v stop, want that of the region that takes too much", got)
+		t.Errorf("the mirrors of %v stop, want that of the region that takes too much", got)
 	}
 }

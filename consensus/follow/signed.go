@@ -153,7 +153,7 @@ func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error 
 
 	return &fault{
 		reason: leftCheckpoint,
-		err: fmt.Errorf("its region signed a checkpoint of size %d, which this copy has not reproduced after %v, "+
+		err: fmt.Errorf("its region signed a checkpoint of size %d, which this mirror has not reproduced after %v, "+
 			"with %d entries", c.Size, limit, f.at.size),
 	}
 }

@@ -82,14 +82,14 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 				c := s.Of("a")
 				pass(time.Second)
 				if st := c.Status(); st.Peer != "thief1" || st.Seal != nil {
-					t.Fatalf("the copy does not begin with the thief: %+v", st)
+					t.Fatalf("the mirror does not begin with the thief: %+v", st)
 				}
 
 				c.ExpectCheckpoint(o.lastCheckpoint())
 				pass(3 * reproduceTimeout)
 				mirrored(t, o, c)
 				if st := c.Status(); st.Seal == nil || *st.Seal.Checkpoint() != o.lastCheckpoint() || st.Blame != nil {
-					t.Errorf("the copy has not reproduced the checkpoint: %+v", st)
+					t.Errorf("the mirror has not reproduced the checkpoint: %+v", st)
 				}
 			})
 		})
@@ -97,7 +97,7 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 }
 
 // TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterward the
-// copy stays with it.
+// mirror stays with it.
 func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// standingBy is a voter of region b with standbys, next to a voter whose copies follow their regions.
+// standingBy is a voter of region b with standbys, next to a voter whose mirrors follow their regions.
 type standingBy struct {
 	o         *origin
 	told      *abroad
@@ -199,7 +199,7 @@ func TestAStandbyWhoseDiskFails(t *testing.T) {
 	})
 }
 
-// TestMirrorsAreServed checks who may get the copy of another region's ledger: voters of this region, and the copied
+// TestMirrorsAreServed checks who may get the mirror of another region's ledger: voters of this region, and the copied
 // region itself, which may have lost its ledger.
 func TestMirrorsAreServed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {

@@ -237,7 +237,7 @@ func (f *Follower) refused(fr *frame) error {
 		if c := f.contradicted(); c != nil && fr.Size >= c.Size {
 			return &fault{
 				reason: leftFork,
-				err: fmt.Errorf("this copy contradicts the signed checkpoint of size %d, "+
+				err: fmt.Errorf("this mirror contradicts the signed checkpoint of size %d, "+
 					"and the peer has a shorter ledger: %w", c.Size, no),
 				claim: forkClaim(),
 			}

@@ -50,7 +50,7 @@ func TestAVoterThatTwoRegionsName(t *testing.T) {
 }
 
 // TestNoRegionTakesAnothersVoter checks that a region's voter keeps its place if another region lists the same key. The
-// order of the entries and of opening the copies must not matter.
+// order of the entries and of opening the mirrors must not matter.
 func TestNoRegionTakesAnothersVoter(t *testing.T) {
 	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
 		bubble(t, func(t *testing.T, n *mesh) {

@@ -16,18 +16,18 @@ import (
 // A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a
 // leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first
 // start:
-//   - founding is created with the home. When all initial voters are running, and none has commands in its log, each
+//   - bootstrap is created with the home. When all initial voters are running, and none has commands in its log, each
 //     writes the first entry of its log and deletes the file. Only after that may it vote.
 //   - added is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
 //     as the log or the state has content, which is before the node can vote.
 //   - senders says who may send the log to an added node, until a configuration lists it.
 //
 // A home with neither a store nor one of the first two does not start. The first command is proposed only after every
-// initial voter has deleted its file, so a home with an old founding file, such as a restored one, does not start.
+// initial voter has deleted its file, so a home with an old bootstrap file, such as a restored one, does not start.
 
 // Names of the marker files in a home.
 const (
-	BootstrapName = "founding"
+	BootstrapName = "bootstrap"
 	addedName     = "added"
 	sendersName   = "senders"
 )
@@ -38,7 +38,7 @@ type Phase uint8
 // The phases, in their order.
 const (
 	PhaseUnknown   Phase = iota // no store, or not checked yet
-	PhaseBootstrap              // the founding file exists; the voter has never voted
+	PhaseBootstrap              // the bootstrap file exists; the voter has never voted
 	PhaseStarted                // Raft runs; the log has no commands
 	PhasePast                   // the log or the state has commands
 )
@@ -120,7 +120,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	switch {
 	case bootstrapping && storeInUse:
 		// The store has voted, so it belongs to this voter, and the file is a leftover.
-		r.cfg.Logger.Warn("removing a founding file beside a Raft store that is in use")
+		r.cfg.Logger.Warn("removing a bootstrap file beside a Raft store that is in use")
 		return r.disk.remove(r.path(BootstrapName))
 	case bootstrapping:
 		return r.joinBootstrap(ctx, stored)
@@ -188,7 +188,7 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 		return err
 	}
 	if founding {
-		return fmt.Errorf("start as added: %s has the file %s: it belongs to a founding voter",
+		return fmt.Errorf("start as added: %s has the file %s: it belongs to a bootstrap voter",
 			r.cfg.Home, BootstrapName)
 	}
 
@@ -221,7 +221,7 @@ func (r *Region) onStored(commands bool) {
 	})
 }
 
-// joinBootstrap waits for the other initial voters, writes the first entry of the log and deletes the founding file.
+// joinBootstrap waits for the other initial voters, writes the first entry of the log and deletes the bootstrap file.
 func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if index := r.replica.index.Load(); index > 0 {
 		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here",
@@ -238,7 +238,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 		}
 	}
 
-	// The log must be durable before the founding file is deleted.
+	// The log must be durable before the bootstrap file is deleted.
 	if err := r.disk.sync(r.path(raftName)); err != nil {
 		return err
 	}
@@ -297,7 +297,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
 			switch {
 			case err != nil:
-				r.cfg.Logger.Debug("a founding voter does not answer yet", "peer", string(id), "error", err)
+				r.cfg.Logger.Debug("a bootstrap voter does not answer yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
 				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. "+
 					"If its disk was lost, replace the voter with `bizra voter replace`",
@@ -314,7 +314,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for %d founding voters (all must run at the same time): %w",
+			return fmt.Errorf("wait for %d bootstrap voters (all must run at the same time): %w",
 				len(waiting), context.Cause(ctx))
 		case <-r.closing:
 			return ErrClosed

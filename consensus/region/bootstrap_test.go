@@ -29,7 +29,7 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 		<-time.After(time.Minute)
 		select {
 		case err := <-started:
-			t.Fatalf("a founding voter did not wait for the third: %v", err)
+			t.Fatalf("a bootstrap voter did not wait for the third: %v", err)
 		default:
 		}
 
@@ -39,7 +39,7 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 				t.Errorf("%s is %v", id, p)
 			}
 			if there, _ := exists(filepath.Join(n.home, BootstrapName)); !there {
-				t.Errorf("%s has deleted its founding file", id)
+				t.Errorf("%s has deleted its bootstrap file", id)
 			}
 		}
 
@@ -54,7 +54,7 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 		c.agree(5 * time.Second)
 		for _, n := range c.nodes {
 			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
-				t.Errorf("%s still has its founding file", n.id)
+				t.Errorf("%s still has its bootstrap file", n.id)
 			}
 			if p := n.current().Phase(); p != PhasePast {
 				t.Errorf("%s is %v", n.id, p)
@@ -65,8 +65,8 @@ func TestBootstrapWaitsForAll(t *testing.T) {
 	})
 }
 
-// TestFirstFounderLeadsAtFirst checks that the first founder becomes the first leader, whatever the other timeouts are,
-// and has no advantage later.
+// TestFirstFounderLeadsAtFirst checks that the first bootstrap voter becomes the first leader, whatever the other
+// timeouts are, and has no advantage later.
 func TestFirstFounderLeadsAtFirst(t *testing.T) {
 	for range 10 {
 		synctest.Test(t, func(t *testing.T) {
@@ -253,8 +253,8 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 	})
 }
 
-// Raft's log begins with the founders. If a later voter is the leader when a node is added, the node must still accept
-// its entries, even after a restart.
+// Raft's log begins with the bootstrap voters. If a later voter is the leader when a node is added, the node must still
+// accept its entries, even after a restart.
 func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
@@ -335,8 +335,8 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 	})
 }
 
-// Each step of founding is interrupted once. The next start must continue, and the node must not be able to vote before
-// the founding file is removed.
+// Each step of bootstrap is interrupted once. The next start must continue, and the node must not be able to vote
+// before the bootstrap file is removed.
 func TestCrashWhileBootstrapping(t *testing.T) {
 	crashed := 0
 	for stop := 1; ; stop++ {
@@ -373,7 +373,7 @@ func TestCrashWhileBootstrapping(t *testing.T) {
 
 			c.leader(10 * time.Second)
 			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
-				t.Errorf("crash at %v: the founding file is still there", steps)
+				t.Errorf("crash at %v: the bootstrap file is still there", steps)
 			}
 			c.stop()
 		})

@@ -150,7 +150,7 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 			continue
 		}
 
-		r.cfg.Logger.Warn("the region is not founded yet", "error", err)
+		r.cfg.Logger.Warn("the region is not bootstrapped yet", "error", err)
 		_ = periodic.Sleep(ctx, r.cfg.PhaseInterval)
 	}
 }

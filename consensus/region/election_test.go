@@ -53,7 +53,7 @@ func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
 		c.restart(l)
 		c.leader(10 * time.Second)
 		if took := time.Since(began); took > 400*time.Millisecond {
-			t.Errorf("it took %v to lead after founding and again after a crash, want much less than one heartbeat timeout",
+			t.Errorf("it took %v to lead after bootstrap and after a crash, want much less than one heartbeat timeout",
 				took)
 		}
 	})

@@ -22,14 +22,14 @@ var (
 	// ErrClockOff is returned if the leader's clock is so wrong that it may not add times to Raft entries.
 	ErrClockOff = errors.New("the leader's clock differs too much from its voters' clocks")
 	// ErrNotBootstrapped is returned before the ledger's first entry is committed.
-	ErrNotBootstrapped = errors.New("the region is not founded yet: not all of its founding voters have started")
+	ErrNotBootstrapped = errors.New("the region is not bootstrapped yet: not all of its bootstrap voters have started")
 	// ErrClosed is returned after Close has begun.
 	ErrClosed = errors.New("the region is closed")
 	// ErrFailed is in the chain of each error of a replica that has stopped; [Region.Failed] returns the reason.
 	ErrFailed = errors.New("this replica has stopped")
 
 	errNoStore        = errors.New("this home has no Raft store")
-	errPastBootstrap  = errors.New("the region is already past its founding")
+	errPastBootstrap  = errors.New("the region is already past its bootstrap")
 	errStalled        = errors.New("the disk does not answer")
 	errBehindSnapshot = errors.New("the state is older than the snapshot that the Raft log begins at")
 	errSnapshotStream = errors.New("bad snapshot stream")

@@ -326,7 +326,7 @@ func TestKeysSenderRefuses(t *testing.T) {
 	_, err := checked(k.keys(), fsmtest.Key("stranger").Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 	_, err = checked(k.keys(), k.fed.Nodes["a"][0].Public())
-	check.ErrorIs(t, err, ErrKeysRefused) // a founding voter has the keys already
+	check.ErrorIs(t, err, ErrKeysRefused) // a bootstrap voter has the keys already
 	_, err = checked(RegionKeys{k.fed.LogKeys["b"], k.fed.Cosign["b"]}, k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 

@@ -96,7 +96,7 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 	})
 }
 
-// A node without state must still report its clock, because founding voters ask for it before they have a state.
+// A node without state must still report its clock, because bootstrap voters ask for it before they have a state.
 func TestStatusWithoutState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)

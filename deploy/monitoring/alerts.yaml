@@ -87,7 +87,7 @@ groups:
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/tree.md#entries-do-not-reach-the-root
 
       - alert: BizraRefused
-        expr: max by (region, of) (bizra_attest_refused_by == 1 or bizra_attest_refusing == 1 or bizra_copy_blamed == 1)
+        expr: max by (region, of) (bizra_attest_refused_by == 1 or bizra_attest_refusing == 1 or bizra_mirror_blamed == 1)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -114,11 +114,11 @@ groups:
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#a-disk-fills-up
 
       - alert: BizraCopyPaused
-        expr: bizra_copy_paused == 1 unless on (of) max by (of) (bizra_attest_evidence) == 1
+        expr: bizra_mirror_paused == 1 unless on (of) max by (of) (bizra_attest_evidence) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} lacks the disk space to copy the ledger of region {{ $labels.of }}, and does not sign for its new entries."
+          summary: "Node {{ $labels.instance }} lacks the disk space to mirror the ledger of region {{ $labels.of }}, and does not sign for its new entries."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#a-disk-fills-up
 
       - alert: BizraFewInodes

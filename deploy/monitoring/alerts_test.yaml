@@ -144,7 +144,7 @@ tests:
       - {series: 'bizra_attest_refusing{region="eu", of="us"}', values: '1x30'}
       - {series: 'bizra_attest_refused_by{region="us", of="eu"}', values: '1x30'}
       - {series: 'bizra_attest_refusing{region="us", of="eu"}', values: '0x30'}
-      - {series: 'bizra_copy_blamed{region="us", of="ap"}', values: '0x30'}
+      - {series: 'bizra_mirror_blamed{region="us", of="ap"}', values: '0x30'}
     promql_expr_test:
       - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
         eval_time: 9m
@@ -170,12 +170,12 @@ tests:
         exp_samples:
           - {labels: '{alertname="BizraRegionPending", region="eu"}', value: 1}
 
-  - name: a copy is paused for lack of room, and another because its region is in evidence
+  - name: a mirror is paused for lack of room, and another because its region is in evidence
     interval: 1m
     input_series:
-      - {series: 'bizra_copy_paused{region="eu", instance="eu-1", of="us"}', values: '1x30'}
-      - {series: 'bizra_copy_paused{region="eu", instance="eu-1", of="ap"}', values: '1x30'}
-      - {series: 'bizra_copy_paused{region="eu", instance="eu-1", of="za"}', values: '0x30'}
+      - {series: 'bizra_mirror_paused{region="eu", instance="eu-1", of="us"}', values: '1x30'}
+      - {series: 'bizra_mirror_paused{region="eu", instance="eu-1", of="ap"}', values: '1x30'}
+      - {series: 'bizra_mirror_paused{region="eu", instance="eu-1", of="za"}', values: '0x30'}
       - {series: 'bizra_attest_evidence{region="eu", instance="eu-1", of="ap"}', values: '1x30'}
       - {series: 'bizra_attest_evidence{region="eu", instance="eu-1", of="us"}', values: '0x30'}
     promql_expr_test:

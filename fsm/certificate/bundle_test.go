@@ -75,7 +75,7 @@ func TestBundle(t *testing.T) {
 	}
 }
 
-// TestBundleForms checks that white space and the order of members do not matter, and that optional parts may be
+// TestBundleForms checks that white space and the order of fields do not matter, and that optional parts may be
 // missing.
 func TestBundleForms(t *testing.T) {
 	k := newKept(t)

@@ -48,7 +48,7 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	return digestOf(v.AppendFields(make([]pci.Field, 0, 3)))
 }
 
-// digestOf reads a digest from the members of an object.
+// digestOf reads a digest from the fields of an object.
 func digestOf(members []pci.Field) (d Digest, ok bool) {
 	if len(members) != 3 {
 		return Digest{}, false
@@ -79,7 +79,7 @@ func In(data pci.Value) []Digest { return appendDigests(nil, data) }
 
 func appendDigests(found []Digest, v pci.Value) []Digest {
 	isNested := v.Kind() == pci.ObjectKind || v.Kind() == pci.ArrayKind
-	if !isNested || !v.Contains(`sha256"`) { // searching is much cheaper than visiting every member
+	if !isNested || !v.Contains(`sha256"`) { // searching is much cheaper than visiting every field
 		return found
 	}
 

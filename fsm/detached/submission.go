@@ -44,7 +44,7 @@ func Join(envelope []byte, texts []Text) []byte {
 	return append(b, '}')
 }
 
-// cut decodes the envelope in what [Join] wrote. rest begins with the name of the member texts. For a submission of
+// cut decodes the envelope in what [Join] wrote. rest begins with the name of the field texts. For a submission of
 // any other form, the envelope is nil.
 func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
@@ -72,7 +72,7 @@ func AppendTexts(b []byte, texts []Text) []byte {
 	return append(b, ']')
 }
 
-// ReadTexts reads the member texts of an object; a fault is one of the object.
+// ReadTexts reads the field texts of an object; a fault is one of the object.
 func ReadTexts(o *pci.Object) []Text {
 	var texts []Text
 	for _, e := range o.Array("texts", TextsMax) {
@@ -113,8 +113,8 @@ func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	return proof.AppendCanonical(nil), texts, nil
 }
 
-// hasTexts tells the two forms of a submission apart by the first member's name, since most are envelopes alone. No
-// envelope has a member of either name.
+// hasTexts tells the two forms of a submission apart by the first field's name, since most are envelopes alone. No
+// envelope has a field of either name.
 func hasTexts(submission []byte) bool {
 	rest, ok := bytes.CutPrefix(trimSpace(submission), []byte{'{'})
 	rest = trimSpace(rest)
@@ -179,7 +179,7 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 		envelope = envelope[:max(end, 0)]
 	}
 
-	// These members follow the payload, so no member of its data can be taken for them.
+	// These fields follow the payload, so no field of its data can be taken for them.
 	signature := bytes.LastIndex(envelope, []byte(`,"signature":`))
 	timestamp := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
 	if signature < 0 || timestamp < signature {

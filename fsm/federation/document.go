@@ -63,7 +63,7 @@ func ParseKey(text string) (Key, error) {
 	return k, nil
 }
 
-// Voter is a founding voter of a region. Later changes of the voters are in the region's ledger, not in the document.
+// Voter is a bootstrap voter of a region. Later changes of the voters are in the region's ledger, not in the document.
 type Voter struct {
 	Name      string   // unique in the document, such as "a-1"
 	NodeKey   Key      // of its libp2p identity
@@ -342,7 +342,7 @@ func (v *Voter) fields(m *pci.Fields) {
 	m.Text("name", &v.Name, voterNameBytesMax)
 }
 
-// Parse parses a document and checks it like [Document.Check]. It accepts any JSON spacing and order of members. The
+// Parse parses a document and checks it like [Document.Check]. It accepts any JSON spacing and order of fields. The
 // digest is always that of the canonical form.
 func Parse(text []byte) (*Document, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
@@ -378,7 +378,7 @@ const VotersMax = 5
 
 // Check checks the rules of a document. The error names the region and the rule. Some of the rules are:
 //   - There are 1 to [RegionsMax] regions with distinct names, sorted by name.
-//   - Each region has 1, 3 or 5 founding voters.
+//   - Each region has 1, 3 or 5 bootstrap voters.
 //   - No key appears twice, because each key must have only one role.
 //   - No region has a market if registration is open.
 func (d *Document) Check() error {

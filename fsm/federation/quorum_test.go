@@ -62,7 +62,7 @@ func TestQuorumsMeet(t *testing.T) {
 func TestRandomQuorumsMeet(t *testing.T) {
 	seed := check.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
-	split := 0 // cases in which both quorums had liars
+	split := 0 // cases in which both quorums had Byzantine regions
 	for range 50_000 {
 		n := 1 + rng.IntN(RegionsMax)
 		one, two, liars := rng.Perm(n)[:Quorum(n)], rng.Perm(n)[:Quorum(n)], map[int]bool{}

@@ -14,7 +14,7 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// Home creates the home of a founding voter in a temporary folder. It repeats the file names of package node/home,
+// Home creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/home,
 // whose tests import this one.
 func (f *Federation) Home(t tester, region string, index int) string {
 	t.Helper()
@@ -35,6 +35,6 @@ func (f *Federation) WriteHome(dir, region string, index int) error {
 		f.Cosign[region].Save(filepath.Join(dir, "region-cosign.key")),
 		os.WriteFile(filepath.Join(dir, "node.json"), identity, 0o600),
 		os.WriteFile(filepath.Join(dir, "federation.json"), f.Document.Canonical(), 0o600),
-		os.WriteFile(filepath.Join(dir, "founding"), nil, 0o600),
+		os.WriteFile(filepath.Join(dir, "bootstrap"), nil, 0o600),
 	)
 }

@@ -52,7 +52,7 @@ func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 // Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing
 // it on.
 type Store interface {
-	// Head returns the head, and false if the market has not been founded.
+	// Head returns the head, and false if the market has not been bootstrapped.
 	Head() (Head, bool, error)
 	PutHead(Head) error
 	// Holder returns the record of an owner, and false if there is none.

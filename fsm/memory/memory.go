@@ -95,7 +95,7 @@ func (s *Store) Call() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fields))
 }
 
-// ReadStore reads the members of a [Store]. It reports faults to the object.
+// ReadStore reads the fields of a [Store]. It reports faults to the object.
 func ReadStore(data *pci.Object) Store {
 	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
 	if err := CheckScope(store.Scope); err != nil {
@@ -132,7 +132,7 @@ func ReadStore(data *pci.Object) Store {
 	return store
 }
 
-// ReadID reads a member that has the id of a memory. It reports faults to the object.
+// ReadID reads a field that has the id of a memory. It reports faults to the object.
 func ReadID(o *pci.Object, name string) string {
 	id := o.Text(name, 64)
 	if !isDigest(id) {

@@ -20,7 +20,7 @@ const (
 	tradeLicensesMax = 2 * market.LicensesMax
 )
 
-// Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no members about
+// Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no fields about
 // one.
 func (p *Proof) Fields(m *pci.Fields) {
 	pci.Nullable(m, "agent", &p.Agent, (*AgentStatus).fields)
@@ -138,7 +138,7 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 	m.Text("rule", &r.Rule, reasonMax)
 }
 
-// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every member.
+// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field.
 func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), nameMax)
 	labelsField(&e.Labels, m)

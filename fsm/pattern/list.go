@@ -56,7 +56,7 @@ func Fit(items []Item) (list []Item) {
 	return list
 }
 
-// ReadList reads the list in a member of an object. It adds faults to o.
+// ReadList reads the list in a field of an object. It adds faults to o.
 func ReadList(o *pci.Object, member string) (list []Item) {
 	for _, v := range o.Array(member, ListMax) {
 		e := o.Element(member, v)
@@ -75,7 +75,7 @@ func ReadList(o *pci.Object, member string) (list []Item) {
 	return list
 }
 
-// ListData returns a list as a member of payload.data, for signing.
+// ListData returns a list as a field of payload.data, for signing.
 func ListData(list []Item) []any {
 	data := []any{}
 	for _, x := range list {

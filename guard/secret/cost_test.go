@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 )
 
-// proof returns a text with the members of a hook's proof. Its digests depend on n.
+// proof returns a text with the fields of a hook's proof. Its digests depend on n.
 func proof(agent string, n int) string {
 	digest := sha256.Sum256(fmt.Append(nil, n))
 	signature := sha512.Sum512(digest[:])

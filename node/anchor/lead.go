@@ -79,7 +79,7 @@ func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (
 func (r *Relay) lead(ctx context.Context) error {
 	doc, err := fsm.Query(r.cfg.State, (*fsm.View).Document)
 	if errors.Is(err, fsm.ErrNotFound) {
-		return fsm.ErrNoState // the region is not founded yet
+		return fsm.ErrNoState // the region is not bootstrapped yet
 	} else if err != nil {
 		return err
 	}

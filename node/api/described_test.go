@@ -82,7 +82,7 @@ var answers = sync.OnceValue(func() *jsonschema.Resolved {
 	return resolve(schema)
 })
 
-// forbidOthers forbids members that an object's schema does not list, so that the tests find them.
+// forbidOthers forbids fields that an object's schema does not list, so that the tests find them.
 func forbidOthers(v any) {
 	switch v := v.(type) {
 	case object:

@@ -329,7 +329,7 @@ var (
 	goField = regexp.MustCompile(`^[A-Z]\w+ (is|are|lists|says) `)
 )
 
-// forReaders adapts Go comments about fields to the members of a JSON object.
+// forReaders adapts Go comments about struct fields to the fields of a JSON object.
 func forReaders(schema object) object {
 	required, _ := schema["required"].([]any)
 	members, _ := schema["properties"].(object)

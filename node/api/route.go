@@ -65,7 +65,7 @@ func post(role access.Role, path, about string, body, answer any, h handler) rou
 
 // Types of JSON that openapi.json describes and that are no Go types.
 type (
-	form   string         // JSON that another package encodes and decodes by hand; forms_test.go has its members
+	form   string         // JSON that another package encodes and decodes by hand; forms_test.go has its fields
 	oneOf  []any          // a value of one of several types
 	events map[string]any // server-sent events: the type of the data by kind
 )

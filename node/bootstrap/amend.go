@@ -31,7 +31,7 @@ type Amendment struct {
 	AddOperators, RemoveOperators []string // public keys
 	OperatorsNeeded               int
 	RecoveryKey                   string
-	Retire                        []string // peer IDs, node keys, or names of founding voters, which need no Region
+	Retire                        []string // peer IDs, node keys, or names of bootstrap voters, which need no Region
 	Market                        *MarketChange
 	// NewKeys is a folder for new keys of the region. Files that exist there are used, such as a public key for which
 	// an SSH agent signs.
@@ -138,7 +138,7 @@ func (a *Amendment) retire(d *federation.Document) error {
 				key, err = p2p.NodeKey(id)
 			}
 			if err != nil {
-				return usage.Errorf("--retire-node %q is not a founding voter, a peer ID or a node key: "+
+				return usage.Errorf("--retire-node %q is not a bootstrap voter, a peer ID or a node key: "+
 					"`bizra peers` lists the peer IDs",
 					text)
 			}
@@ -148,7 +148,7 @@ func (a *Amendment) retire(d *federation.Document) error {
 		}
 
 		if a.Region != "" && a.Region != r.Name {
-			return usage.Errorf("--retire-node %q is a founding voter of region %s, not of %s", text, r.Name, a.Region)
+			return usage.Errorf("--retire-node %q is a bootstrap voter of region %s, not of %s", text, r.Name, a.Region)
 		}
 		r.Retired = append(r.Retired, key)
 	}
@@ -209,7 +209,7 @@ func newRegionKey(path string) (public federation.Key, from string, err error) {
 	return key.Public(), "a public key, for which an SSH agent signs", nil
 }
 
-// founder finds a founding voter by its name, key or peer ID. The region is nil if there is none.
+// founder finds a bootstrap voter by its name, key or peer ID. The region is nil if there is none.
 func founder(d *federation.Document, text string) (*federation.Region, federation.Key) {
 	for i := range d.Regions {
 		for _, v := range d.Regions[i].Voters {

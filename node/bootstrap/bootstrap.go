@@ -1,9 +1,9 @@
 // Package bootstrap makes the files that a federation, a region or a member starts from: documents, keys and homes.
 //
-// [New] founds a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its document.
-// [Invite] and [NewMember] admit a member. A document is checked before it is written, a key is never overwritten, and
-// a folder that could not be filled is removed again. The package uses no network: package operate proposes a document
-// to a running region.
+// [New] bootstraps a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its
+// document. [Invite] and [NewMember] admit a member. A document is checked before it is written, a key is never
+// overwritten, and a folder that could not be filled is removed again. The package uses no network: package operate
+// proposes a document to a running region.
 package bootstrap
 
 import (
@@ -36,8 +36,8 @@ const (
 	fileMode = 0o600
 )
 
-// bootstrapText is the content of the file founding, for people who find it.
-const bootstrapText = `This home may found its region, once. The node deletes this file before its first vote.
+// bootstrapText is the content of the file bootstrap, for people who find it.
+const bootstrapText = `This home may bootstrap its region, once. The node deletes this file before its first vote.
 Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra voter replace".
 `
 
@@ -58,13 +58,13 @@ type Federation struct {
 	homes    []newHome
 }
 
-// New founds a federation.
+// New bootstraps a federation.
 func New(name string, law *constitution.Constitution, shape Shape, regions ...string) (*Federation, error) {
 	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, 0, regions)
 }
 
-// Open founds a federation with the built-in constitution that registers unknown agents. Its regions have one operator
-// each.
+// Open bootstraps a federation with the built-in constitution that registers unknown agents. Its regions have one
+// operator each.
 func Open(name string, shape Shape, regions ...string) (*Federation, error) {
 	law, err := constitution.Default()
 	if err != nil {
@@ -203,7 +203,7 @@ func (f *Federation) WriteFirstHome(dir string) error { return f.homes[0].write(
 type newHome struct {
 	home.Identity
 	keys map[string]*pci.PrivateKey // by file name
-	// permit is the file that lets the node into its region: a voter's file founding, or a member's invitation.
+	// permit is the file that lets the node into its region: a voter's file bootstrap, or a member's invitation.
 	permit     string
 	permitText []byte
 }

@@ -132,7 +132,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	} {
 		h := newHistory(c.trusted.Document, "a").with(c.changes)
 		if h.isVoter(founder) != c.founder || h.isVoter(node) != c.node {
-			t.Errorf("%s: the founder votes: %v, the node votes: %v; want %v and %v",
+			t.Errorf("%s: the bootstrap voter votes: %v, the node votes: %v; want %v and %v",
 				name, h.isVoter(founder), h.isVoter(node), c.founder, c.node)
 		}
 	}

@@ -42,7 +42,7 @@ func Source(read func(func(*fsm.View) error) error) p2p.VoterSource {
 			}
 			return errors.Join(err, res.fill(v, max(from, 0)))
 		})
-		if err != nil && !errors.Is(err, fsm.ErrNoState) { // the founders of a new region are in the document
+		if err != nil && !errors.Is(err, fsm.ErrNoState) { // the bootstrap voters of a new region are in the document
 			return nil, err
 		}
 		return cbor.Marshal(res)

@@ -98,8 +98,8 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		return nil
 	}
 
-	// A member asks again with the token that it has used, because the first answer may have come from a liar. It can
-	// start without an answer.
+	// A member asks again with the token that it has used, because the first answer may have come from a Byzantine
+	// peer. It can start without an answer.
 	held, _ := p2p.ParseInvitation(locked.Invitation) // zero if there is none
 	again := cfg.Token != nil && held.Token == cfg.Token.Public()
 	a := &applicant{Config: cfg, home: locked}

@@ -37,7 +37,7 @@ const (
 	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileInvitation   = "invitation.json"    // of a member
-	FileBootstrap    = "founding"           // exists until a founding voter has voted
+	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FilePeers        = "peers.json"         // address book
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
@@ -45,7 +45,7 @@ const (
 	FolderRestoring  = "restoring"          // the same, while a backup is being restored
 	FolderState      = "state"              // a voter's state
 	FolderRaft       = "raft"               // a voter's Raft log and votes
-	FolderMirrors    = "copies"             // a voter's copies of the ledgers of other regions
+	FolderMirrors    = "mirrors"            // a voter's mirrors of the ledgers of other regions
 )
 
 const homeVersion = 1
@@ -283,7 +283,7 @@ func (h *Home) check() error {
 	return fmt.Errorf("open home: %w", err)
 }
 
-// Votes reports whether the node takes part in Raft. It was founded as a voter or became one later.
+// Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.
 func (h *Home) Votes() bool {
 	if h.Identity.Role == RoleVoter {
 		return true
@@ -419,10 +419,10 @@ func WithAdvice(home string, err error) error {
 	return err
 }
 
-// MirrorFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
+// MirrorFolder returns the folder of a region's mirror. Each generation has its own, because it has another ledger.
 func MirrorFolder(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
-		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.copy", region, r.Generation))
+		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
 	}
-	return filepath.Join(FolderMirrors, region+".copy") // the suffix makes a name of only dots safe
+	return filepath.Join(FolderMirrors, region+".mirror") // the suffix makes a name of only dots safe
 }

@@ -49,7 +49,8 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	return report, err
 }
 
-// FsckMirror is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
+// FsckMirror is [Fsck] for the mirror of another region's ledger. A damaged mirror may be deleted; the node makes
+// another.
 func FsckMirror(
 	ctx context.Context, dir, regionName, scratch string, progress fsm.Progress,
 ) (report FsckReport, err error) {
@@ -58,12 +59,12 @@ func FsckMirror(
 		return report, err
 	}
 	if h.Document == nil {
-		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: "+
+		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no mirror of another region: "+
 			"start its node once with --join",
 			dir)
 	}
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
-		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it",
+		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no mirror of it",
 			regionName, dir)
 	}
 

@@ -91,7 +91,7 @@ func newKey(path string) (pci.Signer, error) {
 // KeptEntries returns the entries that a region keeps in a [Readmission], from the status of its voter.
 func KeptEntries(status *client.Status) (federation.Kept, error) {
 	// The other regions have the same certified entries. After those, they may have copied different ones
-	// from another voter or from a liar.
+	// from another voter or from a Byzantine node.
 	keeps := federation.Kept{Entries: status.Attestation.Attested}
 	root := status.Attestation.Root
 	if keeps.Entries == 0 {

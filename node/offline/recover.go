@@ -351,7 +351,7 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 	}
 }
 
-// otherRegions returns the founding voters of the other regions, and adds their addresses to the host.
+// otherRegions returns the bootstrap voters of the other regions, and adds their addresses to the host.
 func (r *Recovery) otherRegions() map[string][]peer.ID {
 	voters := map[string][]peer.ID{}
 	learn := p2p.AddressRecorder(r.host)

@@ -232,7 +232,7 @@ func markSilent(s *wire.Status, now time.Time) {
 
 // markPending marks the regions that get no votes because the handover of locks is not finished for them.
 func markPending(v *fsm.View, regions []wire.RegionStatus) error {
-	if size, err := v.Ledger().Size(); err != nil || size == 0 { // the region is not founded yet
+	if size, err := v.Ledger().Size(); err != nil || size == 0 { // the region is not bootstrapped yet
 		return err
 	}
 
@@ -437,7 +437,7 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 			Reason:  reasons[listed.Name],
 		}
 		if r.Version == 0 && r.Reason == "" {
-			r.Reason = "this node has no copy of its ledger: ask a voter"
+			r.Reason = "this node has no mirror of its ledger: ask a voter"
 		}
 		if c := known.Choices[r.Region]; c != nil {
 			r.Round = c.Round()
@@ -463,7 +463,7 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 	return st, nil
 }
 
-// Regions returns the status of the copies of other regions.
+// Regions returns the status of the mirrors of other regions.
 func (rp *Reporter) Regions() []wire.RegionStatus {
 	c := rp.Mirrors()
 	if c == nil {

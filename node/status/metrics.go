@@ -284,7 +284,7 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 			func(s *fsm.MarketStatus) float64 { return credits(s.Head.Pot) },
 		},
 		{
-			desc("epochs", "Epochs settled since the market was founded."),
+			desc("epochs", "Epochs settled since the market was bootstrapped."),
 			func(s *fsm.MarketStatus) float64 { return float64(s.Head.Epoch) },
 		},
 	}, []unitGauge{

@@ -57,7 +57,7 @@ func (rp *Reporter) voterNotReady(r *region.Region) string {
 	case err != nil:
 		return "this voter has stopped: " + err.Error()
 	case r.Phase() == region.PhaseBootstrap:
-		return "the region is not founded yet: not all of its founding voters have started" + rp.missingVoters()
+		return "the region is not bootstrapped yet: not all of its bootstrap voters have started" + rp.missingVoters()
 	case rp.Roster.Removed(r):
 		return voters.ErrRemoved.Error()
 	case r.LeaderID() == "":

@@ -198,7 +198,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
 }
 
-// unretired returns the names of a region's founding voters that neither vote nor are retired. voters is empty while
+// unretired returns the names of a region's bootstrap voters that neither vote nor are retired. voters is empty while
 // the ledger is.
 func unretired(doc *federation.Document, name string, voters []peer.ID) (names []string) {
 	own, ok := doc.Region(name)

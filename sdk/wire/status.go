@@ -45,7 +45,7 @@ type Status struct {
 	// the last request to the embedding endpoint failed, so memories are found by their words alone
 	WordsOnly bool     `json:"words_only,omitempty"`
 	Expiries  []Expiry `json:"expiries,omitempty"`
-	// founding voters that were removed, and whose keys still read the ledgers
+	// bootstrap voters that were removed, and whose keys still read the ledgers
 	Unretired []string `json:"unretired,omitempty"`
 
 	StateVersion StateVersionStatus `json:"state_version"`
@@ -175,14 +175,14 @@ type AttestationStatus struct {
 	Evidence bool `json:"evidence,omitempty"`
 }
 
-// RegionStatus describes a voter's copy of another region's ledger, and the votes between the two regions.
+// RegionStatus describes a voter's mirror of another region's ledger, and the votes between the two regions.
 type RegionStatus struct {
 	Region     string      `json:"region"`
 	Following  bool        `json:"following"`
 	Size       int64       `json:"size"`        // number of entries executed
 	LagEntries int64       `json:"lag_entries"` // how many entries the other region was ahead at its last message
 	LagMillis  int64       `json:"lag_ms"`      // the same in log time
-	AgeMillis  int64       `json:"age_ms"`      // the copy had all committed entries at most this long ago
+	AgeMillis  int64       `json:"age_ms"`      // the mirror had all committed entries at most this long ago
 	Seal       *SealStatus `json:"seal,omitempty"`
 	// RFC 3339; the next entry's time is too far ahead of this node's clock until then
 	EarlyUntil string `json:"early_until,omitempty"`
@@ -190,8 +190,8 @@ type RegionStatus struct {
 	Refused string `json:"refused,omitempty"`
 	// entry or seal from most of its nodes that failed re-execution
 	Blamed  string `json:"blamed,omitempty"`
-	Rebuilt int    `json:"rebuilt,omitempty"` // how often the copy was discarded since the node started
-	Reason  string `json:"reason,omitempty"`  // why the copy does not follow the region
+	Rebuilt int    `json:"rebuilt,omitempty"` // how often the mirror was discarded since the node started
+	Reason  string `json:"reason,omitempty"`  // why the mirror does not follow the region
 	// the region does not accept this node as a voter of the federation
 	Denied bool `json:"denied,omitempty"`
 

@@ -1,5 +1,5 @@
-// Package attach opens the governor for a door that runs as a child of the agent, such as `bizra guard` and `bizra
-// mcp`.
+// Package attach opens the governor for an integration that runs as a child of the agent, such as `bizra guard` and
+// `bizra mcp`.
 //
 // It uses the user's home if there is one. Otherwise it works alone, from variables, as in a container. With neither,
 // it denies every call and says what to do. If no service submits the outbox, this process does. It signs only with the

@@ -1,4 +1,4 @@
-// Package hook is the door for agent CLIs. It translates their events into calls of a [govern.Governor], and its
+// Package hook is the integration for agent CLIs. It translates their events into calls of a [govern.Governor], and its
 // decisions into their answers.
 //
 // A CLI starts a hook process at each event. If a service runs, [Answer] handles the event there, which is faster.

@@ -33,7 +33,7 @@ type Replayed struct {
 }
 
 // Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in
-// is an event, or an object with the members "event", "id" and "files". Replay calls each for every line that is not
+// is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
 // empty. Without an id, it uses the line's number.
 func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 	r := bufio.NewReader(in)

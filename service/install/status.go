@@ -30,8 +30,8 @@ type Status struct {
 	HookBroken string   `json:"hook_broken"` // program of the hook that is missing or not executable
 	Restarts   string   `json:"restarts"`
 	Log        string   `json:"log"` // command that shows the service's log
-	Governed   []string `json:"governed"`
-	Ungoverned []string `json:"ungoverned"`                // CLIs without the hook
+	Guarded    []string `json:"guarded"`
+	Unguarded  []string `json:"unguarded"`                 // CLIs without the hook
 	Faults     []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
 	// Off lists the CLIs with a setting that can turn hooks off in the current folder.
 	Off        []string          `json:"hooks_off,omitempty"`
@@ -67,12 +67,12 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	status := &Status{
-		Home:       string(inst.Dir),
-		Log:        inst.manager.Log(),
-		Process:    inst.Dir.Process(),
-		Region:     userdir.LocalRegion,
-		Governed:   []string{},
-		Ungoverned: []string{},
+		Home:      string(inst.Dir),
+		Log:       inst.manager.Log(),
+		Process:   inst.Dir.Process(),
+		Region:    userdir.LocalRegion,
+		Guarded:   []string{},
+		Unguarded: []string{},
 	}
 
 	status.Stopped = status.Process == 0 && inst.Dir.Has(userdir.Stopped)
@@ -94,11 +94,11 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 			status.Faults = append(status.Faults, c.fault.Error())
 			fallthrough
 		case !c.install.Empty():
-			status.Ungoverned = append(status.Ungoverned, c.Title)
+			status.Unguarded = append(status.Unguarded, c.Title)
 		case c.off != "":
 			status.Off = append(status.Off, c.Title+" in this folder: "+c.off)
 		default:
-			status.Governed = append(status.Governed, c.Title)
+			status.Guarded = append(status.Guarded, c.Title)
 		}
 	}
 

@@ -45,7 +45,7 @@ type UpResult struct {
 	Home     string   `json:"home"`
 	Service  string   `json:"service"` // name of the service manager
 	Restarts string   `json:"restarts"`
-	Governed []string `json:"governed"`
+	Guarded  []string `json:"guarded"`
 	Mode     string   `json:"mode"`
 	Approver bool     `json:"approver"` // there is a key that can approve calls
 	Advice   []string `json:"advice"`
@@ -319,8 +319,8 @@ func (h Config) bootstrapRegion() error {
 	return durable.SyncDirs(string(h.Dir))
 }
 
-// replaceOperator begins a new ledger if the approver is not an operator of the region. The founding document lists the
-// operators. If there was no approver then, nobody has a key that could change the list.
+// replaceOperator begins a new ledger if the approver is not an operator of the region. The bootstrap document lists
+// the operators. If there was no approver then, nobody has a key that could change the list.
 func (u *upRun) replaceOperator(ctx context.Context) error {
 	public, chosen, err := u.Dir.Approver()
 	if err != nil || (chosen && !u.governor.IsApprover(public)) {
@@ -384,7 +384,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	r = &UpResult{
 		Home:      string(u.Dir),
 		Service:   u.manager.Name(),
-		Governed:  []string{},
+		Guarded:   []string{},
 		Mode:      u.governor.Config.Mode,
 		Approver:  u.Dir.Has(settings.FileApprover),
 		Advice:    []string{},
@@ -394,7 +394,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	}
 
 	for _, c := range u.clis {
-		r.Governed = append(r.Governed, c.Title)
+		r.Guarded = append(r.Guarded, c.Title)
 		if c.off != "" {
 			r.Off = append(r.Off, c.Title+" in this folder: "+c.off)
 		}

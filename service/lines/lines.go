@@ -1,4 +1,4 @@
-// Package lines is the door for SDKs: a child process that exchanges JSON lines with its parent.
+// Package lines is the integration for SDKs: a child process that exchanges JSON lines with its parent.
 // docs/reference/guard-protocol.md describes the protocol.
 //
 // Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read
@@ -51,7 +51,7 @@ func Run(ctx context.Context) error {
 	return g.Close(ctx)
 }
 
-// governor is what this door uses of [attach.Governor].
+// governor is what this integration uses of [attach.Governor].
 type governor interface {
 	Before(context.Context, *govern.Call) govern.Decision
 	After(context.Context, *govern.Call, govern.Result) error

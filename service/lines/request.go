@@ -31,7 +31,7 @@ type request struct {
 	call   govern.Call
 	result govern.Result
 	size   int
-	fault  error // the members before the fault are set, so that the request can still be answered
+	fault  error // the fields before the fault are set, so that the request can still be answered
 }
 
 // answer is a line of the output.

@@ -317,7 +317,7 @@ func (p *proxy) taskState(id, task pci.Value) result {
 	return result{}
 }
 
-// resultOf reads the member result or error of a response or a task.
+// resultOf reads the field result or error of a response or a task.
 func resultOf(c *call, v pci.Value) result {
 	if output, ok := v.Get("result"); ok {
 		return result{c, output.At("isError").Bool(), output}

@@ -138,7 +138,7 @@ func names(v pci.Value) (all []string) {
 	return all
 }
 
-// only returns the members of an object for which keep is true.
+// only returns the fields of an object for which keep is true.
 func only(v pci.Value, keep func(name string) bool) object {
 	members := object{}
 	for _, m := range v.Fields() {

@@ -1,4 +1,4 @@
-// Package mcp is the door for MCP servers: a proxy that a client starts in place of the server.
+// Package mcp is the integration for MCP servers: a proxy that a client starts in place of the server.
 //
 // It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a
 // tools/call waits, until a [Governor] has allowed it. The proxy records the call's result and a digest of the tool's

@@ -79,7 +79,7 @@ func (o *Offer) send(ctx context.Context, api dialect.API, body []byte) (*http.R
 	return o.RoundTrip(r)
 }
 
-// allowedMembers lists the members that a request of an API may have. Backends have many more, with which a caller
+// allowedMembers lists the fields that a request of an API may have. Backends have many more, with which a caller
 // could load an adapter, run a template of its own, or take the slot of another caller.
 func allowedMembers(api dialect.API) []string {
 	const generate = "model stream temperature top_p top_k tools tool_choice metadata service_tier "
@@ -164,7 +164,7 @@ func fewCandidates(count []byte) bool {
 	return slices.Contains([]string{"", "null", "true", "false"}, string(count))
 }
 
-// refersOutside reports whether a member of a JSON Schema refers to another document, which some backends would fetch.
+// refersOutside reports whether a field of a JSON Schema refers to another document, which some backends would fetch.
 func refersOutside(name string, value any) bool {
 	target, isText := value.(string)
 	return name == "$ref" && isText && !strings.HasPrefix(target, "#")
@@ -185,13 +185,13 @@ func hasRegexp(request map[string]any) bool {
 	return false
 }
 
-// declaresRegexp reports whether a member of a message declares tools that have a regular expression.
+// declaresRegexp reports whether a field of a message declares tools that have a regular expression.
 func declaresRegexp(name string, value any) bool {
 	return strings.EqualFold(name, "tools") && hasMember(value, isRegexp)
 }
 
-// isRegexp reports whether a member of a schema or a format has a regular expression, or a grammar, which can contain
-// one. It ignores where the member is, because $ref can make a schema of any object. A property that is only named
+// isRegexp reports whether a field of a schema or a format has a regular expression, or a grammar, which can contain
+// one. It ignores where the field is, because $ref can make a schema of any object. A property that is only named
 // "pattern" is not a text, and passes.
 func isRegexp(name string, value any) bool {
 	text, isText := value.(string)
@@ -209,7 +209,7 @@ func isRegexp(name string, value any) bool {
 	return false
 }
 
-// hasMember reports whether an object in v has a member that matches.
+// hasMember reports whether an object in v has a field that matches.
 func hasMember(v any, matches func(name string, value any) bool) bool {
 	switch v := v.(type) {
 	case []any:

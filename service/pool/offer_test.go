@@ -148,7 +148,7 @@ func TestCallersShareNoPromptCache(t *testing.T) {
 	}
 }
 
-// FuzzRequest checks what reaches the backend: the named model, allowed members, and a limit on the output.
+// FuzzRequest checks what reaches the backend: the named model, allowed fields, and a limit on the output.
 func FuzzRequest(f *testing.F) {
 	for _, limit := range []string{
 		"", `,"max_tokens":-1`, `,"max_tokens":64`, `,"max_tokens":65`, `,"max_tokens":1,"max_completion_tokens":9999`,

@@ -20,7 +20,7 @@ func TestProfiles(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, name := range []string{"cpu-founding", "cpu-catching-up", "heap", "goroutine"} {
+	for _, name := range []string{"cpu-bootstrap", "cpu-catching-up", "heap", "goroutine"} {
 		if text, err := os.ReadFile(p.Prefix + "-" + name + ".pprof"); err != nil || len(text) == 0 {
 			t.Errorf("the profile %s has %d bytes: %v", name, len(text), err)
 		}

@@ -39,7 +39,7 @@ func (t *table) answer(r *Report) {
 	t.timing("commit", r.timing("commit"), "after a proof")
 	t.timing("attested", r.timing("certificate"), "after a checkpoint")
 	t.timing("every node", r.timing("every node"), "after a certificate")
-	t.section("promises", "%s", r.invariantSummary())
+	t.section("invariants", "%s", r.invariantSummary())
 	t.section("cost", "%s", r.cost())
 }
 
@@ -50,7 +50,7 @@ func (t *table) timing(name string, timing Timing, since string) {
 	}
 }
 
-// invariantSummary says how many promises held, and what became of the others.
+// invariantSummary says how many invariants held, and what became of the others.
 func (r *Report) invariantSummary() string {
 	parts := []string{share(r.Count(StatusHeld), len(r.Invariants)) + " held"}
 	for _, status := range []string{StatusBroken, StatusNotChecked} {

@@ -116,7 +116,7 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 
 	proofs("proofs", r.Proofs)
 	if len(r.Lies) > 0 {
-		proofs("liar_proofs", r.ByzantineProofs)
+		proofs("byzantine_proofs", r.ByzantineProofs)
 	}
 
 	for _, l := range r.Lies {

@@ -330,8 +330,8 @@ func (d *drawn) drawTimeline() {
 	d.Plots["proofs"] = proofs("Proofs", text, func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")
-		title := "Proofs of " + count(d.Regions-d.Honest(), "lying region") + ", counted apart"
-		d.Plots["liars"] = proofs(title, d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
+		title := "Proofs of " + count(d.Regions-d.Honest(), "Byzantine region") + ", counted apart"
+		d.Plots["byzantine"] = proofs(title, d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
 	}
 
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {

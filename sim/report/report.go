@@ -43,7 +43,7 @@ type Report struct {
 	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in
 	// ByzantineProofs and in no other figure, except for [Moment.Byzantine].
 	Lies            []Lie  `json:"lies"`
-	ByzantineProofs Proofs `json:"liar_proofs,omitzero"`
+	ByzantineProofs Proofs `json:"byzantine_proofs,omitzero"`
 
 	Proofs       Proofs         `json:"proofs"`
 	DeniedByGate map[string]int `json:"denied_by_gate"`
@@ -110,7 +110,7 @@ type Lie struct {
 	ConvictedBy int      `json:"convicted_by,omitempty"`         // number of honest regions
 	ConvictedAt float64  `json:"convicted_at_seconds,omitempty"` // when the last of them recorded it
 	// CertificatesAfter counts the certificates of honest regions from the lie until the fault ended, or without an end
-	// if the liar was convicted. It is 0 if the lie reached nobody.
+	// if the Byzantine region was convicted. It is 0 if the lie reached nobody.
 	CertificatesAfter int `json:"certificates_after"`
 }
 
@@ -256,7 +256,7 @@ type Machine struct {
 	Arch   string `json:"arch"`
 }
 
-// Violation is a violated promise.
+// Violation is a violated invariant.
 type Violation struct {
 	Invariant string  `json:"invariant"`
 	At        float64 `json:"at_seconds"` // virtual
@@ -264,21 +264,21 @@ type Violation struct {
 	Last      []Event `json:"last"` // before the violation; times count from the start of the run
 }
 
-// Invariant is a promise, and how often it was checked. Its JSON also has the field status.
+// Invariant is a property that must hold, and how often it was checked. Its JSON also has the field status.
 type Invariant struct {
 	Name       string `json:"name"`
 	Checks     int    `json:"checks"`
 	Violations int    `json:"violations"`
 }
 
-// Statuses of a promise.
+// Statuses of an invariant.
 const (
 	StatusHeld       = "held"
 	StatusBroken     = "broken"
 	StatusNotChecked = "not checked"
 )
 
-// Status returns one of the statuses. A promise without checks has not held.
+// Status returns one of the statuses. An invariant without checks has not held.
 func (i Invariant) Status() string {
 	switch {
 	case i.Violations > 0:
@@ -298,7 +298,7 @@ func (i Invariant) MarshalJSON() ([]byte, error) {
 	}{fields(i), i.Status()})
 }
 
-// Count returns the number of promises with a status.
+// Count returns the number of invariants with a status.
 func (r *Report) Count(status string) (n int) {
 	for _, i := range r.Invariants {
 		if i.Status() == status {
@@ -343,7 +343,7 @@ type Moment struct {
 	At        float64 `json:"at_seconds"` // virtual, since the workload began
 	NodesUp   int     `json:"nodes_up"`
 	Stages            // of the regions that never lied
-	Byzantine Stages  `json:"liars,omitzero"`
+	Byzantine Stages  `json:"byzantine,omitzero"`
 	Messages  int64   `json:"messages"`
 }
 

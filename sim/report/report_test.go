@@ -55,7 +55,7 @@ func full() *Report {
 		CPUSeconds:     190,
 		PeakRSSBytes:   4 << 30,
 		GoroutinesMax:  400_000,
-		Phases:         []Phase{{"founding", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
+		Phases:         []Phase{{"bootstrap", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
 		Machine: Machine{
 			CPUs:   2,
 			Model:  "A Processor Of Some Name",
@@ -167,7 +167,8 @@ func TestTable(t *testing.T) {
 	for _, want := range []string{
 		"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused",
 		"took effect 3 times",
-		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves",
+		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 invariant broken",
+		"begins: halves",
 		"r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
 		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions",
 		"99.9 % of the deliveries met it",
@@ -187,7 +188,7 @@ func TestVerdict(t *testing.T) {
 		ok     bool
 	}{
 		{
-			func(r *Report) { r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0 }, "every promise held",
+			func(r *Report) { r.Violations, r.Broken, r.Invariants[1].Violations = 0, nil, 0 }, "every invariant held",
 			true,
 		},
 		{func(r *Report) {
@@ -200,7 +201,7 @@ func TestVerdict(t *testing.T) {
 			r.Broken = nil
 			r.Failure = "the disk is full"
 		}, "the disk is full", false},
-		{func(*Report) {}, "1 promise broken", false},
+		{func(*Report) {}, "1 invariant broken", false},
 	} {
 		r := full()
 		c.change(r)
@@ -217,7 +218,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// TestNotChecked checks that no format says of a promise without checks that it held.
+// TestNotChecked checks that no format says of an invariant without checks that it held.
 func TestNotChecked(t *testing.T) {
 	t.Parallel()
 	r := &Report{Invariants: []Invariant{{Name: "credits conserved"}}}
@@ -229,11 +230,11 @@ func TestNotChecked(t *testing.T) {
 		"text": {
 			r.Table,
 			[]string{
-				"credits conserved not checked", "0 promises held, 1 not checked", "pass rate: not measured",
+				"credits conserved not checked", "0 invariants held, 1 not checked", "pass rate: not measured",
 				"Gini not measured",
 			},
 		},
-		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 promise not checked", "0 met, 7 not tested"}},
+		"HTML": {r.HTML, []string{"<small>not checked</small>", "1 invariant not checked", "0 met, 7 not tested"}},
 		"JSON": {
 			asJSON,
 			[]string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`},
@@ -251,7 +252,7 @@ func TestNotChecked(t *testing.T) {
 			}
 		}
 
-		for _, bad := range []string{"checks held", "every promise held", ">held", `"status":"held"`} {
+		for _, bad := range []string{"checks held", "every invariant held", ">held", `"status":"held"`} {
 			if strings.Contains(text, bad) {
 				t.Errorf("%s has %q", format, bad)
 			}
@@ -346,7 +347,7 @@ func TestSummary(t *testing.T) {
 		},
 		"broken": {
 			func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} },
-			"The promise “committed proofs survive” was broken", "---??",
+			"The invariant “committed proofs survive” was broken", "---??",
 		},
 		"a liar": {
 			func(r *Report) { r.Lies = []Lie{lie} },
@@ -360,7 +361,7 @@ func TestSummary(t *testing.T) {
 		}, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
 		"colluders": {
 			func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
-			"The promise “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??",
+			"The invariant “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??",
 		},
 	} {
 		r := full()
@@ -504,7 +505,7 @@ func TestFit(t *testing.T) {
 	}
 }
 
-// TestBenchmarks checks that missed yardsticks are reported.
+// TestBenchmarks checks that missed benchmarks are reported.
 func TestBenchmarks(t *testing.T) {
 	t.Parallel()
 	good := full()
@@ -517,7 +518,7 @@ func TestBenchmarks(t *testing.T) {
 		missed string
 	}{
 		"good":        {func(*Report) {}, ""},
-		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "promises that were not checked"},
+		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "invariants that were not checked"},
 		"easy":        {func(r *Report) { r.Proofs.Transitions = 1399 }, "committed transitions"},
 		"refusing":    {func(r *Report) { r.FatePassRate = new(0.989) }, "FATE"},
 		"no FATE":     {func(r *Report) { r.FatePassRate = nil }, "FATE"},

@@ -142,7 +142,7 @@ func Measure(of string, run *Report, bounds Bounds) (list []Benchmark) {
 	}
 
 	add(Benchmark{Name: "violations, or 1 if the run failed", Measured: violations})
-	add(Benchmark{Name: "promises that were not checked", Measured: float64(run.Count(StatusNotChecked))})
+	add(Benchmark{Name: "invariants that were not checked", Measured: float64(run.Count(StatusNotChecked))})
 	add(Benchmark{
 		Name:     "committed transitions, % of all proofs",
 		Measured: 100 * float64(run.Proofs.Transitions) / float64(max(1, run.Proofs.Submitted)),
@@ -218,10 +218,10 @@ func MeasureGrowth(runs []*Report) Benchmark {
 	}
 }
 
-// WriteBenchmarks writes one line for each yardstick.
+// WriteBenchmarks writes one line for each benchmark.
 func WriteBenchmarks(w io.Writer, list []Benchmark) error {
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "\n%-14s%-42s %9s %9s  %s\n", "run", "yardstick", "measured", "bound", "")
+	fmt.Fprintf(&b, "\n%-14s%-42s %9s %9s  %s\n", "run", "benchmark", "measured", "bound", "")
 	for _, y := range list {
 		bound := fmt.Sprintf("%.4g", y.Bound)
 		verdict := "met"

@@ -21,14 +21,14 @@ func (r *Report) Summary() string {
 	}
 	switch {
 	case len(r.Broken) > 0:
-		return sprintf("The promise “%s” was broken in a run of %s.", r.Broken[0].Invariant, world)
+		return sprintf("The invariant “%s” was broken in a run of %s.", r.Broken[0].Invariant, world)
 	case r.Interrupted:
 		return sprintf("The run was interrupted when %s had attested %d of %d committed proofs.",
 			world, r.Proofs.Attested, r.Proofs.Committed)
 	case r.Failure != "":
 		return sprintf("The run of %s failed: %s.", world, strings.Join(strings.Fields(r.Failure), " "))
 	case broken != "":
-		return sprintf("The promise “%s” was broken, as the scenario expects: %s.",
+		return sprintf("The invariant “%s” was broken, as the scenario expects: %s.",
 			broken, cmp.Or(r.lied(), "see the faults"))
 	}
 
@@ -114,7 +114,7 @@ func (r *Report) Honest() int {
 	return r.Regions - len(liars)
 }
 
-// status returns the status of the promise whose name has a word.
+// status returns the status of the invariant whose name has a word.
 func (r *Report) status(word string) string {
 	if i := slices.IndexFunc(r.Invariants, func(i Invariant) bool { return strings.Contains(i.Name, word) }); i >= 0 {
 		return r.Invariants[i].Status()
@@ -220,7 +220,7 @@ func (r *Report) nodesTarget() Target {
 		t.Note = "To test it, use --nodes 10000."
 	case r.Violations > 0 || r.Failure != "":
 		t.Verdict = Missed
-		t.Note = "The run must end without a broken promise or an error."
+		t.Note = "The run must end without a broken invariant or an error."
 	}
 
 	return t
@@ -260,7 +260,7 @@ func (r *Report) consensusTarget() Target {
 	default:
 		t.Verdict = Met
 		t.Of = sprintf("regions were honest, %d needed", r.Quorum)
-		t.Note = sprintf("%d lied; the promises are made for at most %d.", liars, tolerated)
+		t.Note = sprintf("%d lied; the invariants hold for at most %d.", liars, tolerated)
 	}
 	return t
 }

@@ -117,7 +117,7 @@ func (t *table) work(r *Report) {
 		"%d\u00a0attested by %d certificates", p.Submitted,
 		p.Committed, p.Denied, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
-		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
+		t.section("Byzantine", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
 
 	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, "+
@@ -264,7 +264,7 @@ func (t *table) checks(r *Report) {
 		case StatusNotChecked:
 			status = fmt.Sprintf("%23s", StatusNotChecked)
 		}
-		t.linef("%s%-43s %s", label(i, "promises"), x.Name, status)
+		t.linef("%s%-43s %s", label(i, "invariants"), x.Name, status)
 	}
 }
 
@@ -305,14 +305,14 @@ func (t *table) verdict(run *Report) {
 	case run.Failure != "":
 		t.section("FAILED", "%s", run.Failure)
 	case run.Violations > 0:
-		t.section("result", "%s broken", count(run.Violations, "promise"))
+		t.section("result", "%s broken", count(run.Violations, "invariant"))
 	case run.Count(StatusBroken) > 0:
-		t.section("result", "a promise was broken, as the scenario expects")
+		t.section("result", "an invariant was broken, as the scenario expects")
 	case run.Count(StatusNotChecked) > 0:
-		t.section("result", "%d promises held, %d %s; a longer run checks more",
+		t.section("result", "%d invariants held, %d %s; a longer run checks more",
 			run.Count(StatusHeld), run.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every promise held: %d proofs attested, %d bad ones denied",
+		t.section("result", "every invariant held: %d proofs attested, %d bad ones denied",
 			run.Proofs.Attested, run.Proofs.Denied)
 	}
 }

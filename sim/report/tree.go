@@ -87,7 +87,7 @@ func (p *Proofs) add(other Proofs) {
 	p.Trades += other.Trades
 }
 
-// Add adds the counts of other federations. It takes only numbers, for the gates and promises that r has.
+// Add adds the counts of other federations. It takes only numbers, for the gates and invariants that r has.
 func (r *Report) Add(other *Report) {
 	r.Proofs.add(other.Proofs)
 

@@ -173,10 +173,10 @@ func TestAddTree(t *testing.T) {
 	}
 
 	for name, rep := range map[string]*report.Report{
-		"no tree":          {},
-		"a broken promise": {Violations: 1, Tree: &report.Tree{Levels: levels}},
-		"a share":          {Tree: &report.Tree{Share: "0/2", Levels: levels}},
-		"a replay":         {Tree: &report.Tree{Replayed: 2, Levels: levels}},
+		"no tree":            {},
+		"a broken invariant": {Violations: 1, Tree: &report.Tree{Levels: levels}},
+		"a share":            {Tree: &report.Tree{Share: "0/2", Levels: levels}},
+		"a replay":           {Tree: &report.Tree{Replayed: 2, Levels: levels}},
 	} {
 		if runs.AddTree(rep) == nil {
 			t.Errorf("%s: the run was added", name)

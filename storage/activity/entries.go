@@ -30,7 +30,7 @@ CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 	active INTEGER NOT NULL, denied INTEGER NOT NULL);
 `
 
-// Keys returns an entry with only the members that the index needs.
+// Keys returns an entry with only the fields that the index needs.
 func Keys(entry *fsm.Entry) wire.Entry {
 	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}
 	if b := entry.Outcome.Breaker; b != nil {

@@ -418,7 +418,7 @@ func (w *Writer) ownerOf(v *fsm.View, agentID string) string {
 	return owner
 }
 
-// text returns a string member, which may be inside several objects. It returns "" if there is none.
+// text returns a string field, which may be inside several objects. It returns "" if there is none.
 func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 
 // call adds the transition with which an agent made a call.

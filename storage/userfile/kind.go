@@ -25,7 +25,7 @@ func Misread(path string, text []byte, wanted string, err error) error {
 	return err
 }
 
-// fileKind guesses what a file contains, from a few members that only this kind has. It returns "" if it does not know.
+// fileKind guesses what a file contains, from a few fields that only this kind has. It returns "" if it does not know.
 func fileKind(text []byte) string {
 	var members map[string]json.RawMessage
 	if json.NewDecoder(bytes.NewReader(text)).Decode(&members) == nil { // only the first line of many

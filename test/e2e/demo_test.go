@@ -77,7 +77,7 @@ What it proves
    Nothing acknowledged was lost, although a leader was killed with SIGKILL. The region continued by itself.
    Nothing was done twice, and each denial names its rule.
    Nobody has to trust a region: others execute its ledger again, and anyone can check a bundle offline.
-   A region that lies is caught and gets no more votes, while the others continue. It returns only if they agree.
+   A Byzantine region is caught and gets no more votes, while the others continue. It returns only if they agree.
 
 What it does not prove
    All of it ran for one party. Of four regions one may lie, of seven two; more could attest a lie together.
@@ -331,10 +331,10 @@ func (d *demo) checkDisks() {
 		v.Stop()
 	}
 
-	if out := d.b.MustBizra("fsck", "--json", "--home", copier.Home, "--copy", "a"); !strings.Contains(out, ledger.Root) {
-		d.t.Errorf("the copy in region b is %s, want root %s", out, ledger.Root)
+	if out := d.b.MustBizra("fsck", "--json", "--home", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
+		d.t.Errorf("the mirror in region b is %s, want root %s", out, ledger.Root)
 	}
-	tell("   The %d entries of region a were executed again from each voter's disk, and from the copy in region b, with one result.", ledger.Size)
+	tell("   The %d entries of region a were executed again from each voter's disk, and from the mirror in region b, with one result.", ledger.Size)
 }
 
 func (d *demo) verifyOffline() {

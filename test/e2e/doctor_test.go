@@ -65,8 +65,8 @@ func TestDoctorOfFolders(t *testing.T) {
 		}
 	}
 
-	examine(0, `warning +Claude Code +governed by its settings, not proven: `, u.home)
+	examine(0, `warning +Claude Code +guarded by its settings, not proven: `, u.home)
 	examine(2, `/nowhere is not a folder`, u.home, "/nowhere")
 	u.must("hook", "uninstall", "claude", "--yes")
-	examine(1, `FAULT +Claude Code +not governed: .*\n.*run .bizra up`, u.home)
+	examine(1, `FAULT +Claude Code +not guarded: .*\n.*run .bizra up`, u.home)
 }

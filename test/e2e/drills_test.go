@@ -69,9 +69,9 @@ func newRegion(t *testing.T) *Region {
 	return New(t, Options{})
 }
 
-// TestDrillDockerHosts founds a region on machines whose Docker networks have the same addresses everywhere and sort
-// before the LAN's. Then every node starts with the same --join, even the node that it names. A waiting node must say
-// which nodes it waits for.
+// TestDrillDockerHosts bootstraps a region on machines whose Docker networks have the same addresses everywhere and
+// sort before the LAN's. Then every node starts with the same --join, even the node that it names. A waiting node must
+// say which nodes it waits for.
 func TestDrillDockerHosts(t *testing.T) {
 	r := newRegion(t)
 	for _, h := range place(t, r, "lan", lan, "/24") {
@@ -108,7 +108,7 @@ func TestDrillDockerHosts(t *testing.T) {
 	}
 }
 
-// TestDrillIPv6Only founds a region on machines without IPv4.
+// TestDrillIPv6Only bootstraps a region on machines without IPv4.
 func TestDrillIPv6Only(t *testing.T) {
 	r := newRegion(t)
 	lab := NewLab(t)
@@ -126,8 +126,8 @@ func TestDrillIPv6Only(t *testing.T) {
 	}
 }
 
-// TestDrillTwoLANs founds a region on two LANs. The first two voters are on both LANs, and the third only on one. The
-// second voter finds the first on one LAN, and must learn the third one's address on the other.
+// TestDrillTwoLANs bootstraps a region on two LANs. The first two voters are on both LANs, and the third only on one.
+// The second voter finds the first on one LAN, and must learn the third one's address on the other.
 func TestDrillTwoLANs(t *testing.T) {
 	r := newRegion(t)
 	lab := NewLab(t)

@@ -45,10 +45,11 @@ func TestJoinWhileTheFirstPeerIsDown(t *testing.T) {
 	dead := deadAddress(t)
 	a.Start()
 	b.Start("--join", dead, "--join", a.Ready.Address)
-	// The region is founded only when its third voter has been up once. Until then, a node says so and serves nothing.
+	// The region is bootstrapped only when its third voter has been up once. Until then, a node says so and serves
+	// nothing.
 	Await(t, "wait until "+b.Name+" says what it waits for", func(ctx context.Context) error {
 		s, err := b.Status(ctx)
-		if err == nil && (s.Ready || !strings.Contains(s.Reason, "founding voters")) {
+		if err == nil && (s.Ready || !strings.Contains(s.Reason, "bootstrap voters")) {
 			err = fmt.Errorf("ready %v, %s", s.Ready, s.Reason)
 		}
 		return err
@@ -97,10 +98,10 @@ func refusedBeforeBootstrap(t *testing.T, n *Node) {
 
 	var p *client.Problem
 	if _, err = once.Submit(t.Context(), env.Canonical()); !errors.As(err, &p) || p.Status != 503 {
-		t.Errorf("a region that is not founded answers a proof with %v", err)
+		t.Errorf("a region that is not bootstrapped answers a proof with %v", err)
 	}
 	if _, err = once.Policy(t.Context()); !errors.As(err, &p) || p.Status != 503 {
-		t.Errorf("a region that is not founded answers a read with %v", err)
+		t.Errorf("a region that is not bootstrapped answers a read with %v", err)
 	}
 }
 

@@ -159,7 +159,7 @@ func TestPagesOfAFederation(t *testing.T) {
 	})
 }
 
-// TestPagesOfTheSimulator checks the report of a run with a liar.
+// TestPagesOfTheSimulator checks the report of a run with a Byzantine region.
 func TestPagesOfTheSimulator(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report.html")
 	if out, errOut, code := Run(t, "", filepath.Join(filepath.Dir(built.bizra), "bizra-sim"), "--scenario", "equivocation", "--small", "--html", report); code != 0 {

@@ -17,7 +17,7 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 	r := New(t, Options{})
 	lost := r.Voters[2]
 	// An old copy of the home, as in a backup.
-	founding, err := os.ReadFile(filepath.Join(lost.Home, "founding"))
+	founding, err := os.ReadFile(filepath.Join(lost.Home, "bootstrap"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,8 +30,8 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 	}
 	for _, v := range r.Voters {
 		v.AwaitReady()
-		if exists(filepath.Join(v.Home, "founding")) {
-			t.Errorf("%s has voted and still has its founding file", v.Name)
+		if exists(filepath.Join(v.Home, "bootstrap")) {
+			t.Errorf("%s has voted and still has its bootstrap file", v.Name)
 		}
 	}
 	var record workload.Record
@@ -40,9 +40,9 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 
 	lost.Kill()
 	wipe(t, lost)
-	refusedToStart(t, lost, "neither a Raft store nor the file founding")
+	refusedToStart(t, lost, "neither a Raft store nor the file bootstrap")
 	wipe(t, lost)
-	if err := os.WriteFile(filepath.Join(lost.Home, "founding"), founding, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(lost.Home, "bootstrap"), founding, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	refusedToStart(t, lost, "has proofs in its log, and this home has none")
@@ -77,7 +77,7 @@ func wipe(t *testing.T, n *Node) {
 	if n.Running() {
 		t.Fatalf("%s runs", n.Name)
 	}
-	for _, name := range []string{"raft", "state", "snapshots", "peers.json", "founding"} {
+	for _, name := range []string{"raft", "state", "snapshots", "peers.json", "bootstrap"} {
 		if err := os.RemoveAll(filepath.Join(n.Home, name)); err != nil {
 			t.Fatal(err)
 		}

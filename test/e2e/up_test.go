@@ -33,7 +33,7 @@ func TestUp(t *testing.T) {
 
 	clone := u.buildFolder()
 	out := u.must("up", "--yes")
-	want := "service    running; does not start again after a reboot\ngoverned   Claude Code, Gemini CLI: every folder of this user\n" +
+	want := "service    running; does not start again after a reboot\nguarded    Claude Code, Gemini CLI: every folder of this user\n" +
 		"approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n"
 	if out != want {
 		t.Errorf("bizra up prints\n%swant\n%s", out, want)

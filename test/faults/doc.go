@@ -3,7 +3,7 @@
 //
 // strace lists the calls of a normal run, and injects EIO, ENOSPC or SIGKILL in the later ones. After the fault, the
 // process must end in time and start again, return the first receipt of every acknowledged proof, and pass fsck. The
-// runs are of a voter that founds its region, and of one that starts again.
+// runs are of a voter that bootstraps its region, and of one that starts again.
 //
 // A killed process keeps everything that it has written, synced or not. Power failures are tested with file systems in
 // memory.

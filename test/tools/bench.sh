@@ -79,7 +79,7 @@ growth) ## Memory, snapshots, disk and restart while a region grows to a million
 	;;
 sim) ## Simulations of 10,000 nodes and more, compared with their limits (50 minutes, 16 GiB); FLAGS='--only world' for one
 	build
-	bin/bizra-sim yardsticks "$@"
+	bin/bizra-sim benchmarks "$@"
 	;;
 *)
 	echo "there is no benchmark named $name; \`make help\` lists them" >&2

@@ -94,25 +94,25 @@ check() {
 	rm -rf "$dir"
 }
 
-echo "P3, fewer than a third of the regions lie: every reachable state"
-check lying-origin exhaustive holds "-DORIGIN_LIES"
-check lying-voter exhaustive holds "-DLYING_VOTERS=1 -DDEPTH=3"
-check two-lying-voters exhaustive holds "-DLYING_VOTERS=2 -DDEPTH=3"
+echo "P3, fewer than a third of the regions are Byzantine: every reachable state"
+check byzantine-origin exhaustive holds "-DORIGIN_LIES"
+check byzantine-voter exhaustive holds "-DBYZANTINE_VOTERS=1 -DDEPTH=3"
+check two-byzantine-voters exhaustive holds "-DBYZANTINE_VOTERS=2 -DDEPTH=3"
 
 echo "P3, the origin and a voter lie: it must break"
-check two-liars shortest contradicts "-DORIGIN_LIES -DLYING_VOTERS=1"
+check two-byzantine shortest contradicts "-DORIGIN_LIES -DBYZANTINE_VOTERS=1"
 
-echo "P3 with one liar and a rule switched off: it must break"
+echo "P3 with one Byzantine region and a rule switched off: it must break"
 check no-lock shortest contradicts "-DORIGIN_LIES -DNO_LOCK"
 check no-consistency shallow contradicts "-DORIGIN_LIES -DNO_CONSISTENCY"
 check no-identical shallow contradicts "-DORIGIN_LIES -DNO_IDENTICAL"
-check no-seal shortest contradicts "-DLYING_VOTERS=1 -DNO_SEAL"
+check no-seal shortest contradicts "-DBYZANTINE_VOTERS=1 -DNO_SEAL"
 check small-quorum shortest contradicts "-DORIGIN_LIES -DSMALL_QUORUM"
 
 echo "What the model must be able to do, or it shows nothing"
 check certified-1 shortest reached "-DORIGIN_LIES -DREACH_CERTIFIED=1"
 check certified-2 shortest reached "-DORIGIN_LIES -DREACH_CERTIFIED=2"
-check certified-honest shortest reached "-DLYING_VOTERS=1 -DREACH_CERTIFIED=2"
+check certified-honest shortest reached "-DBYZANTINE_VOTERS=1 -DREACH_CERTIFIED=2"
 check vote-lost shortest reached "-DORIGIN_LIES -DREACH_LOST"
 check vote-kept shortest reached "-DORIGIN_LIES -DREACH_KEPT"
 check fork-refused shortest reached "-DORIGIN_LIES -DREACH_REFUSED"

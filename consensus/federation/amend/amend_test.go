@@ -88,8 +88,8 @@ func (w *world) approve(name string, next *fsmtest.Federation) {
 	w.record(name)
 }
 
-// lie returns what a lying region shows: any votes, one in a round, and a commit only with the signatures of a quorum.
-// Whoever follows its ledger checks that.
+// lie returns what a Byzantine region shows: any votes, one in a round, and a commit only with the signatures of a
+// quorum. Whoever follows its ledger checks that.
 func (w *world) lie(name string) *fsm.Choice {
 	c := &fsm.Choice{}
 	for _, next := range w.next {
@@ -131,8 +131,8 @@ func (w *world) signed(name string, v federation.Vote) fsm.Ballot {
 	return fsm.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
 }
 
-// proof returns the signatures of a quorum, the liars among them, that prepared a document. It returns nil if there are
-// too few.
+// proof returns the signatures of a quorum, the Byzantine regions among them, that prepared a document. It returns nil
+// if there are too few.
 func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		prepared := slices.Contains(w.byzantine, name)
@@ -240,9 +240,9 @@ func (w *world) adopted() (digests [][32]byte, regions int) {
 	return slices.Compact(digests), regions
 }
 
-// TestRegionsChooseOneDocument: whatever liars show, however old what a region knows of the others is, and whenever it
-// gives up on a round, no two honest regions adopt different documents. Once everybody knows the newest steps, all of
-// them adopt one.
+// TestRegionsChooseOneDocument: whatever Byzantine regions show, however old what a region knows of the others is, and
+// whenever it gives up on a round, no two honest regions adopt different documents. Once everybody knows the newest
+// steps, all of them adopt one.
 func TestRegionsChooseOneDocument(t *testing.T) {
 	for seed := range uint64(25) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -317,7 +317,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 
 	names := fsmtest.RegionNames(4)
 	for _, approved := range []int{3, 4} {
-		for _, differs := range []error{nil, errors.New("the copy has other entries")} {
+		for _, differs := range []error{nil, errors.New("the mirror has other entries")} {
 			f := &amend.Federation{
 				Region:    names[0],
 				Document:  fed.Document,

@@ -17,13 +17,13 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its
+// cluster has a real state machine and a driver for each region. A region's state serves as everybody's mirror of its
 // ledger.
 type cluster struct {
 	t        *testing.T
 	fed      *fsmtest.Federation // of the newest document
 	regions  map[string]*leader
-	noMirror map[[2]string]bool // the first region has no copy of the second
+	noMirror map[[2]string]bool // the first region has no mirror of the second
 }
 
 // leader is a region of one voter. It implements [amend.Raft].
@@ -63,7 +63,7 @@ func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)
 		r := testregion.New(t, c.fed, name)
 		read := func(region string, read func(*fsm.View) error) error {
 			if c.noMirror[[2]string{name, region}] {
-				return errors.New("no copy")
+				return errors.New("no mirror")
 			}
 			return fsm.WithView(c.regions[region].Machine, read)
 		}
@@ -182,7 +182,7 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
 
-// byzantineDecidesRemoval makes the liar d show the decision to remove e. Afterward, d and e are offline.
+// byzantineDecidesRemoval makes the Byzantine region d show the decision to remove e. Afterward, d and e are offline.
 func byzantineDecidesRemoval(t *testing.T, c *cluster) *fsmtest.Federation {
 	t.Helper()
 	liar, leaver := c.regions["d"], c.regions["e"]
@@ -196,9 +196,9 @@ func byzantineDecidesRemoval(t *testing.T, c *cluster) *fsmtest.Federation {
 	return next
 }
 
-// TestByzantineRegionWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest
-// region e is slow, and nobody follows its ledger once it is removed. The three honest regions that stay must manage
-// alone.
+// TestByzantineRegionWithholdsItsReportWhileARegionLeaves: the Byzantine region d shows the decision, but never
+// reports. The honest region e is slow, and nobody follows its ledger once it is removed. The three honest regions that
+// stay must manage alone.
 func TestByzantineRegionWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
@@ -225,8 +225,8 @@ func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 	c.adopt(next)
 }
 
-// showDecision makes the liar d adopt version 2 with the commits of a, b and c, and one of its own that is not in its
-// ledger.
+// showDecision makes the Byzantine region d adopt version 2 with the commits of a, b and c, and one of its own that is
+// not in its ledger.
 func (c *cluster) showDecision(liar *leader, next *fsmtest.Federation) {
 	adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	text := c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest})
@@ -253,6 +253,6 @@ func TestUnreadableStateIsNotAMissingDocument(t *testing.T) {
 		t.Errorf("with a state that cannot be read: %v, want the error of the read", err)
 	}
 	if text, err := ledgers.DocumentText(c.fed.Document.Digest()); err != nil || len(text) == 0 {
-		t.Errorf("a document that a copy has: %d bytes, %v", len(text), err)
+		t.Errorf("a document that a mirror has: %d bytes, %v", len(text), err)
 	}
 }

@@ -52,9 +52,9 @@ func (c *cluster) mustVote(region string, of ledger.View, size int64) {
 	}
 }
 
-// TestForkBeforeAChange: region b signs two ledgers. With the liars c and d, the votes of g, h, i and j certify the
-// one. Five regions report five checkpoints of the other, more than a region can take over. The other ledger must get
-// no vote, however many changes follow.
+// TestForkBeforeAChange: region b signs two ledgers. With the Byzantine regions c and d, the votes of g, h, i and j
+// certify the one. Five regions report five checkpoints of the other, more than a region can take over. The other
+// ledger must get no vote, however many changes follow.
 func TestForkBeforeAChange(t *testing.T) {
 	c := newCluster(t, 10)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
@@ -85,9 +85,9 @@ func TestForkBeforeAChange(t *testing.T) {
 	}
 }
 
-// TestVoteAfterTheCommitIsHandedOver: a region votes under the old document until it adopts the new one. The liar b
-// gets such votes from c, d and e, which certify its ledger. Then e leaves, and region a must take over the lock
-// without it.
+// TestVoteAfterTheCommitIsHandedOver: a region votes under the old document until it adopts the new one. The Byzantine
+// region b gets such votes from c, d and e, which certify its ledger. Then e leaves, and region a must take over the
+// lock without it.
 func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	c := newCluster(t, 5)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
@@ -117,9 +117,9 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	c.mustVote("a", certified, 30)
 }
 
-// TestFormerVoterCannotForgeAReport: the document lists the founding voters of region c for ever, so region a may get
-// its copy from one that was stolen and removed long ago. The thief has none of the region's present keys, and appends
-// a report without locks.
+// TestFormerVoterCannotForgeAReport: the document lists the bootstrap voters of region c for ever, so region a may get
+// its mirror from one that was stolen and removed long ago. The thief has none of the region's present keys, and
+// appends a report without locks.
 func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c := newCluster(t, 4)
 	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
@@ -160,7 +160,7 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 }
 
 // TestHonestOriginIsPendingOnlyWhileTheMirrorLags: the regions voted for many different checkpoints of an honest
-// origin, and region a has no copy of its ledger.
+// origin, and region a has no mirror of its ledger.
 func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c := newCluster(t, 10)
 	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
@@ -173,11 +173,11 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	for _, least := range []float64{0.96, 0.97} {
 		c.changeThreshold(least)
 		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != fsm.RefusedLocks {
-			t.Fatalf("without a copy, region a votes for region b: refusal %q, want %q", refusal, fsm.RefusedLocks)
+			t.Fatalf("without a mirror, region a votes for region b: refusal %q, want %q", refusal, fsm.RefusedLocks)
 		}
 		c.mustVote("c", b.View().Ledger(), b.Machine.Size())
 		if got := c.regions["a"].driver.Pending(); got != 1 {
-			t.Errorf("without a copy, region a counts %d pending origins, want 1", got)
+			t.Errorf("without a mirror, region a counts %d pending origins, want 1", got)
 		}
 	}
 
@@ -185,7 +185,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c.settle()
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
 	if got := c.regions["a"].driver.Pending(); got != 0 {
-		t.Errorf("with a copy, region a counts %d pending origins, want 0", got)
+		t.Errorf("with a mirror, region a counts %d pending origins, want 0", got)
 	}
 }
 

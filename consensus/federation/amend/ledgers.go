@@ -103,7 +103,7 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	return nil, err
 }
 
-var errMirrorShort = errors.New("the copy has fewer entries")
+var errMirrorShort = errors.New("the mirror has fewer entries")
 
 // CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says
 // the region keeps in its new generation.
@@ -132,7 +132,7 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 		return nil
 	case err == nil && lock.Last.Size > k.Entries:
 		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, "+
-			"and this node's copy is too short to compare them", lock.Last.Size, region, k.Entries)
+			"and this node's mirror is too short to compare them", lock.Last.Size, region, k.Entries)
 	}
 
 	return err

@@ -94,7 +94,7 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
-		d.Log.Warn("this region does not vote for some regions until its copies of their ledgers contain the "+
+		d.Log.Warn("this region does not vote for some regions until its mirrors of their ledgers contain the "+
 			"checkpoints that others voted for; "+
 			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", stillPending)
 	}

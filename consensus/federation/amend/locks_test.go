@@ -32,7 +32,7 @@ func note(t *testing.T, fed *fsmtest.Federation, signer string, size int64, fork
 	return signed
 }
 
-// mirrorOf returns the function inCopy for a copy that has the first size entries of a fork.
+// mirrorOf returns the function inCopy for a mirror that has the first size entries of a fork.
 func mirrorOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
 	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
 }
@@ -70,7 +70,7 @@ func TestLocksOnAnOrigin(t *testing.T) {
 		want    []int64 // nil if the origin stays pending
 	}{
 		{
-			"the largest in the copy covers the others", 9,
+			"the largest in the mirror covers the others", 9,
 			[]fsm.LockReport{locks(1, 2, 3), locks(9), locks(7, 8)},
 			[]int64{9},
 		},
@@ -78,12 +78,12 @@ func TestLocksOnAnOrigin(t *testing.T) {
 		{"above the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(4, 5)}, nil},
 		{"a liar invents checkpoints", 9, []fsm.LockReport{invented, locks(7), locks(9)}, []int64{9}},
 		{
-			"a liar replays checkpoints that the copy lacks", 7,
+			"a liar replays checkpoints that the mirror lacks", 7,
 			[]fsm.LockReport{replayed, locks(7), locks(8), locks(9)},
 			[]int64{7, 8, 9},
 		},
 		{"the quorum needs that liar", 7, []fsm.LockReport{replayed, locks(7), locks(9)}, nil},
-		{"and the copy has caught up", 999, []fsm.LockReport{replayed, locks(7), locks(9)}, []int64{104}},
+		{"and the mirror has caught up", 999, []fsm.LockReport{replayed, locks(7), locks(9)}, []int64{104}},
 		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
 		{
 			"only one report has the older locks", 9,
@@ -98,8 +98,8 @@ func TestLocksOnAnOrigin(t *testing.T) {
 	}
 }
 
-// TestCertifiedLockIsNeverLeftOut: whatever liars report and whichever fork the copy has, the selection covers a
-// checkpoint that a quorum voted for, or the origin stays pending.
+// TestCertifiedLockIsNeverLeftOut: whatever Byzantine regions report and whichever fork the mirror has, the selection
+// covers a checkpoint that a quorum voted for, or the origin stays pending.
 func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	const regions, certified = 10, 6
 	fed := fsmtest.New(regions, 1)

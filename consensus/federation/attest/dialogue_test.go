@@ -185,7 +185,7 @@ func (d *dialogue) sync(f []string) {
 	}
 }
 
-// follow [NODE] [REGION] updates copies. Without arguments, it updates all copies on all nodes.
+// follow [NODE] [REGION] updates mirrors. Without arguments, it updates all mirrors on all nodes.
 func (d *dialogue) follow(f []string) {
 	for _, n := range d.w.all() {
 		for _, origin := range d.w.names() {
@@ -260,7 +260,7 @@ func (d *dialogue) tick(f []string) {
 
 func (d *dialogue) exchange(f []string) { d.w.exchange(d.node(f[0]), d.node(f[1])) }
 
-// settle updates copies, delivers messages and commits proposals until nothing changes.
+// settle updates mirrors, delivers messages and commits proposals until nothing changes.
 func (d *dialogue) settle([]string) {
 	for range 100 {
 		size := d.w.out.Len()

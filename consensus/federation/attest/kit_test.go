@@ -16,11 +16,11 @@ import (
 
 const (
 	start       = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
-	aheadMillis = 10_000                   // a copy waits for entries further ahead of its clock
+	aheadMillis = 10_000                   // a mirror waits for entries further ahead of its clock
 )
 
 // world is a federation whose network, Raft groups and clocks the test controls. Every voter has a real state machine,
-// a real copy of each other region's ledger, and the step machine under test.
+// a real mirror of each other region's ledger, and the step machine under test.
 type world struct {
 	t         testing.TB
 	fed       *fsmtest.Federation
@@ -36,7 +36,7 @@ type world struct {
 	assembled map[string]bool   // bodies whose lines made a certificate
 	votes     map[string][]byte // commands by region and origin
 	blind     []string          // regions that cosign whatever they see
-	worked    map[string]bool   // region and body: a copy there came to that body by executing
+	worked    map[string]bool   // region and body: a mirror there came to that body by executing
 	stats     map[string]int
 	sources   map[*fsm.Machine]*ledgerSource
 	opened    map[openedKey]*attest.Statement
@@ -80,7 +80,7 @@ type node struct {
 	mirrors map[string]*replica
 }
 
-// replica is a copy of another region's ledger.
+// replica is a mirror of another region's ledger.
 type replica struct {
 	m      *fsm.Machine
 	source string // fork that it follows; "" is the region's own ledger

@@ -58,7 +58,7 @@ func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 }
 
 // TestFloodByExchangeIsBounded: a node reads no more statements of one exchange than an honest node can send. Each
-// checkpoint costs a signature check and a read of the copy's roots.
+// checkpoint costs a signature check and a read of the mirror's roots.
 func TestFloodByExchangeIsBounded(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -308,8 +308,8 @@ var errLostKey = errors.New("the key is lost")
 
 func (lostKey) Refuse(attest.Refusal) ([]byte, error) { return nil, errLostKey }
 
-// TestKeyThatFailsIsNoFaultOfTheMirror: a failure to sign is not reported as an error of the copy that is open at that
-// time.
+// TestKeyThatFailsIsNoFaultOfTheMirror: a failure to sign is not reported as an error of the mirror that is open at
+// that time.
 func TestKeyThatFailsIsNoFaultOfTheMirror(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -329,11 +329,11 @@ func TestKeyThatFailsIsNoFaultOfTheMirror(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	if len(faults) != 0 {
-		t.Errorf("the copy was blamed: %v", faults)
+		t.Errorf("the mirror was blamed: %v", faults)
 	}
 }
 
-// watched records the errors of reading a copy.
+// watched records the errors of reading a mirror.
 type watched struct {
 	attest.Views
 	faults *[]error

@@ -70,7 +70,7 @@ func (z *zone) serves(w *world, fork string) *ledgerSource {
 	return sourceOf(w, best)
 }
 
-// follow updates the node's copy of a region, as package follow does.
+// follow updates the node's mirror of a region, as package follow does.
 func (n *node) follow(origin string) {
 	w := n.w
 	w.t.Helper()
@@ -108,7 +108,7 @@ func (n *node) follow(origin string) {
 	}
 }
 
-// shown gives the node an empty copy that follows a fork of a region; "" is the region's own ledger.
+// shown gives the node an empty mirror that follows a fork of a region; "" is the region's own ledger.
 func (n *node) shown(z *zone, fork string) {
 	n.w.t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: n.w.document})

@@ -102,8 +102,8 @@ func (c *chance) raft(z *zone) {
 	c.applySome(z)
 }
 
-// hidden reports whether a partition drops a message. Liars who want two certificates hide the messages about one fork
-// from the followers of the other.
+// hidden reports whether a partition drops a message. Byzantine regions who want two certificates hide the messages
+// about one fork from the followers of the other.
 func (c *chance) hidden(p packet) bool {
 	s, err := c.open(p.data, c.fed.Document)
 	c.check(err)
@@ -258,9 +258,9 @@ func (c *chance) attested() {
 	}
 }
 
-// TestSafetyAndProgress: fewer than a third of the regions lie, and messages are lost and replayed, nodes restart and
-// forks are served. No two certificates may contradict each other, and no honest region may sign contradicting
-// checkpoints. After the network heals, everything must be certified.
+// TestSafetyAndProgress: fewer than a third of the regions are Byzantine, and messages are lost and replayed, nodes
+// restart and forks are served. No two certificates may contradict each other, and no honest region may sign
+// contradicting checkpoints. After the network heals, everything must be certified.
 func TestSafetyAndProgress(t *testing.T) {
 	seed := check.Seed(t)
 	total := map[string]int{}
@@ -305,8 +305,8 @@ func TestSafetyAndProgress(t *testing.T) {
 	}
 }
 
-// TestMoreThanAThirdContradict: 2q−N liars can get two contradicting certificates. The search of the test above must
-// find them, which shows that it works.
+// TestMoreThanAThirdContradict: 2q−N Byzantine regions can get two contradicting certificates. The search of the test
+// above must find them, which shows that it works.
 func TestMoreThanAThirdContradict(t *testing.T) {
 	seed := check.Seed(t)
 	const worlds = 100

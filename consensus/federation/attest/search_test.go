@@ -17,7 +17,7 @@ func (w *world) note(from string, data []byte) {
 	w.t.Helper()
 	w.sent = append(w.sent, packet{from: from, data: data})
 	s, err := w.open(data, w.fed.Document)
-	w.check(err) // what an honest machine or a liar of these tests sends is well-formed
+	w.check(err) // what an honest machine or a Byzantine region of these tests sends is well-formed
 	w.stats[fmt.Sprintf("sent kind %d", s.Kind)]++
 	switch s.Kind {
 	case attest.KindCheckpoint:
@@ -41,7 +41,7 @@ func (w *world) certified(origin string, note []byte) {
 func (w *world) cosigned(s *attest.Statement) {
 	body := string(s.Checkpoint.Body())
 	if !slices.Contains(w.blind, s.Region) && !w.worked[s.Region+" "+body] {
-		w.t.Fatalf("%s cosigned %s at %d, to which none of its copies came\n%s",
+		w.t.Fatalf("%s cosigned %s at %d, to which none of its mirrors came\n%s",
 			s.Region, s.Origin, s.Checkpoint.Size, w.out.String())
 	}
 	if w.lines[body] == nil {
@@ -60,7 +60,7 @@ func (w *world) cosigned(s *attest.Statement) {
 	w.certified(s.Origin, made)
 }
 
-// cosignBlindly votes for everything, as a lying region does.
+// cosignBlindly votes for everything, as a Byzantine region does.
 func (w *world) cosignBlindly(name string, c *checkpoint.Checkpoint) {
 	w.t.Helper()
 	if c.Region() == name {

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// TestLockOnALaterSealDoesNotStopVotes: a lying region reports the second uncertified checkpoint of an honest origin,
-// and the others take it over. They cannot vote for the first one any more, so they must skip it.
+// TestLockOnALaterSealDoesNotStopVotes: a Byzantine region reports the second uncertified checkpoint of an honest
+// origin, and the others take it over. They cannot vote for the first one any more, so they must skip it.
 func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	w := newWorld(t, 4, 1, "a")
 	origin := w.regions["a"]

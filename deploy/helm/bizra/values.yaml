@@ -1,9 +1,9 @@
 # The region's nodes, one for each pod. The secret bizra-NAME contains the home of each (see docs/guides/kubernetes.md).
 nodes: [eu-1, eu-2, eu-3]
 
-# Set this to false after the region has started for the first time. A voter that lost its volume then stops instead of founding the region
+# Set this to false after the region has started for the first time. A voter that lost its volume then stops instead of bootstrapping the region
 # again.
-founding: true
+bootstrap: true
 
 # Nodes without a vote, which answer reads. The secret bizra-NAME contains the home of each, as `bizra federation invite` makes it. Their number
 # follows the load.

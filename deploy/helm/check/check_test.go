@@ -27,7 +27,7 @@ import (
 // everything has a value for each setting of the chart.
 const everything = `
 nodes: [us-1]
-founding: false
+bootstrap: false
 tlsSecret: tls
 image: {tag: 1.2.3}
 imagePullSecrets: [{name: registry}]
@@ -162,7 +162,7 @@ func TestOpenInterfaceNeedsConsent(t *testing.T) {
 // TestKeysOfPods checks which files each pod gets.
 func TestKeysOfPods(t *testing.T) {
 	for _, founding := range []bool{true, false} {
-		set, ok := render(t, fmt.Sprintf("founding: %v", founding))["StatefulSet acme"].(*appsv1.StatefulSet)
+		set, ok := render(t, fmt.Sprintf("bootstrap: %v", founding))["StatefulSet acme"].(*appsv1.StatefulSet)
 		if !ok || *set.Spec.Replicas != 3 {
 			t.Fatalf("the StatefulSet is %+v", set)
 		}
@@ -182,11 +182,11 @@ func TestKeysOfPods(t *testing.T) {
 				if i.Path != "acme-1/"+i.Key {
 					t.Errorf("the second pod cannot see %s", i.Path)
 				}
-				mayFound = mayFound || i.Key == "founding"
+				mayFound = mayFound || i.Key == "bootstrap"
 			}
 
 			if mayFound != founding {
-				t.Errorf("with founding %v, a voter that lost its volume founds the region again: %v",
+				t.Errorf("with bootstrap %v, a voter that lost its volume bootstraps the region again: %v",
 					founding, mayFound)
 			}
 		}

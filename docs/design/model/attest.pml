@@ -5,7 +5,7 @@
  *
  * Faults:
  *   ORIGIN_LIES        the origin signs everything, and shows each region what it likes
- *   LYING_VOTERS=n     n of the other regions have cosigned everything
+ *   BYZANTINE_VOTERS=n n of the other regions have cosigned everything
  *   SILENT_VOTERS=n    n of the other regions send nothing
  *   FAULTS=n           leader changes and restarts per region; any number if not given
  * Rules that can be switched off, to see that they are needed:
@@ -29,8 +29,8 @@
 #else
 #define QUORUM (2*N/3 + 1)
 #endif
-#ifndef LYING_VOTERS
-#define LYING_VOTERS 0
+#ifndef BYZANTINE_VOTERS
+#define BYZANTINE_VOTERS 0
 #endif
 #ifndef SILENT_VOTERS
 #define SILENT_VOTERS 0
@@ -119,7 +119,7 @@ inline say(what, body) {
 #define FAILS skip
 #endif
 
-/* The checkpoints that a leader may find. Those of a liar all exist from the beginning. */
+/* The checkpoints that a leader may find. Those of a Byzantine region all exist from the beginning. */
 #ifdef ORIGIN_LIES
 #define FOUND(body) true
 #else
@@ -269,14 +269,14 @@ init {
 #ifdef ORIGIN_LIES
 				published[other] = true;
 #endif
-				cosigned[other] = (1 << LYING_VOTERS) - 1
+				cosigned[other] = (1 << BYZANTINE_VOTERS) - 1
 			}
 			other = 0
 		}
 #ifndef ORIGIN_LIES
 		run Origin(0);
 #endif
-		for (me : 1+LYING_VOTERS+SILENT_VOTERS .. N-1) {
+		for (me : 1+BYZANTINE_VOTERS+SILENT_VOTERS .. N-1) {
 			run Voter(me)
 		}
 		me = 0

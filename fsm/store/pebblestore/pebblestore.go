@@ -36,7 +36,7 @@ import (
 )
 
 // BusyMemTableBytes is the size of a memtable for a region's own state. A busy region fills 16 MiB in a second, and
-// most of these records are overwritten or deleted within seconds. Copies of other regions have smaller memtables.
+// most of these records are overwritten or deleted within seconds. Mirrors of other regions have smaller memtables.
 const BusyMemTableBytes = 64 << 20
 
 const (

@@ -135,7 +135,7 @@ func FuzzParsePayload(f *testing.F) {
 	})
 }
 
-// TestCompleteFromNode checks that missing members of a payload come from the region.
+// TestCompleteFromNode checks that missing fields of a payload come from the region.
 func TestCompleteFromNode(t *testing.T) {
 	tips := ""
 	s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {

@@ -145,8 +145,8 @@ def claude_reads(calls, subagent=(), **options):
     """Runs the SDK's bundled CLI, and returns the results that the model gets."""
 
     async def run(env):
-        governed = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(env=env, **options), DECLARED)
-        async with claude.ClaudeSDKClient(governed) as client:
+        guarded = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(env=env, **options), DECLARED)
+        async with claude.ClaudeSDKClient(guarded) as client:
             await client.query("go")
             messages = [m async for m in client.receive_response() if isinstance(m, claude.UserMessage)]
         return [str(block.content) for m in messages for block in m.content if isinstance(block, claude.ToolResultBlock)]
@@ -327,10 +327,10 @@ def hosted_openai_agents():
     return second
 
 
-@pytest.mark.filterwarnings("error::bizra.NotGovernedWarning")
+@pytest.mark.filterwarnings("error::bizra.NotGuardedWarning")
 @pytest.mark.parametrize("start", [hosted_langchain, hosted_pydantic_ai, hosted_openai_agents])
 def test_a_hosted_tool_is_named_before_the_model_runs(start):
-    with pytest.raises(bizra.NotGovernedWarning, match="web_search"):
+    with pytest.raises(bizra.NotGuardedWarning, match="web_search"):
         start()
 
 

@@ -18,13 +18,13 @@ export function govern<Tools extends ToolSet>(
 ): { tools: Tools; toolApproval: { [Name in keyof Tools]?: Approver } } {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
   if (unknown.length > 0) throw new TypeError(`There are declarations for tools that do not exist: ${unknown.join(", ")}.`);
-  const governed: Record<string, Tool> = { ...tools }, toolApproval: Record<string, Approver> = {}, others = [];
-  for (const [name, tool] of Object.entries(governed)) {
+  const guarded: Record<string, Tool> = { ...tools }, toolApproval: Record<string, Approver> = {}, others = [];
+  for (const [name, tool] of Object.entries(guarded)) {
     if (!tool.execute || tool.isProviderExecuted) others.push(name);
-    else [governed[name], toolApproval[name]] = governTool(name, tool, declarations[name] as Declaration);
+    else [guarded[name], toolApproval[name]] = governTool(name, tool, declarations[name] as Declaration);
   }
-  if (others.length > 0) process.emitWarning(`bizra does not govern these tools, because the provider or the client runs them: ${others.join(", ")}`, "NotGovernedWarning");
-  return { tools: governed as Tools, toolApproval: toolApproval as never };
+  if (others.length > 0) process.emitWarning(`bizra does not govern these tools, because the provider or the client runs them: ${others.join(", ")}`, "NotGuardedWarning");
+  return { tools: guarded as Tools, toolApproval: toolApproval as never };
 }
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Symbol.asyncIterator in Object(value);

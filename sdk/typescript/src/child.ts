@@ -52,7 +52,7 @@ export class Child {
     process.on("beforeExit", this.close).on("exit", this.#flushAtExit);
   }
 
-  /** Sends a request, given as the members of a JSON object. Every fault is a denial. */
+  /** Sends a request, given as the fields of a JSON object. Every fault is a denial. */
   ask(members: string): Promise<Answer> {
     const id = ++this.#lastID;
     return new Promise((resolve) => {

@@ -4,7 +4,7 @@ import { begin, type Declaration } from "./guard.js";
 
 export { ApprovalRequired, Denied, close, configure, session, type Declaration, type Settings } from "./guard.js";
 
-type Governed<Result> = 0 extends 1 & Result ? Promise<any>
+type Guarded<Result> = 0 extends 1 & Result ? Promise<any>
   : [Result] extends [AsyncGenerator<infer Item, infer Last, infer Sent> | Generator<infer Item, infer Last, infer Sent>] ? AsyncGenerator<Item, Last, Sent>
   : Promise<Awaited<Result>>;
 
@@ -17,7 +17,7 @@ type Governed<Result> = 0 extends 1 & Result ? Promise<any>
 export function tool<Args extends unknown[], Result>(
   fn: (...args: Args) => Result,
   { name = fn.name, ...declaration }: Declaration<NoInfer<Args>> & { name?: string } = {},
-): (...args: Args) => Governed<Result> {
+): (...args: Args) => Guarded<Result> {
   if (!name) throw new TypeError('The function has no name. Give it one: tool(fn, { name: "refund" }).');
   async function call(this: unknown, ...args: Args) {
     const input = args.length === 1 && typeof args[0] === "object" && !Array.isArray(args[0]) && !ArrayBuffer.isView(args[0]) ? args[0] : { ...args };

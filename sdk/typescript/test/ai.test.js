@@ -59,26 +59,26 @@ for (const [name, way] of Object.entries(ways)) {
 
   test(`${name}: a signed refund that the application rejects does not run, even if the model repeats it`, async () => {
     const ran = [];
-    const governed = govern({ refund: newTool(({ amount }) => ran.push(amount)) }, { refund: payment });
+    const guarded = govern({ refund: newTool(({ amount }) => ran.push(amount)) }, { refund: payment });
     const messages = [{ role: "user", content: "go" }];
-    const first = await way({ model: modelThatCalls(["refund", { amount: 900 }], ["refund", { amount: 500 }]), messages, ...governed });
+    const first = await way({ model: modelThatCalls(["refund", { amount: 900 }], ["refund", { amount: 500 }]), messages, ...guarded });
     const paused = await requestsIn(first);
     for (const request of paused) await sign(approvalIn(request.reason));
 
     const answers = click(paused);
     answers.content[0].approved = false;
     messages.push(...(await first.responseMessages), answers);
-    const again = await requestsIn(await way({ model: modelThatCalls(["refund", { amount: 900 }]), messages, ...governed }));
+    const again = await requestsIn(await way({ model: modelThatCalls(["refund", { amount: 900 }]), messages, ...guarded }));
     assert.deepEqual({ ran, asked: again.length }, { ran: [500], asked: 1 });
   });
 }
 
 test("the application's own toolApproval cannot run a call, and a tool's own question stays", async () => {
   const ran = [];
-  const governed = govern({ refund: newTool(({ amount }) => ran.push(amount), { needsApproval: true }) }, { refund: payment });
+  const guarded = govern({ refund: newTool(({ amount }) => ran.push(amount), { needsApproval: true }) }, { refund: payment });
   const model = () => modelThatCalls(["refund", { amount: 40 }], ["refund", { amount: 900 }]);
-  assert.equal((await requestsIn(await generateText({ model: model(), prompt: "go", ...governed }))).length, 2);
-  const result = await generateText({ model: model(), prompt: "go", ...governed, toolApproval: () => "approved" });
+  assert.equal((await requestsIn(await generateText({ model: model(), prompt: "go", ...guarded }))).length, 2);
+  const result = await generateText({ model: model(), prompt: "go", ...guarded, toolApproval: () => "approved" });
   assert.equal(result.content.find((part) => part.type === "tool-error").error.name, "ApprovalRequired");
   assert.deepEqual(ran, [40]);
 });
@@ -89,10 +89,10 @@ test("a streaming tool streams, and a failure in its stream is recorded", async 
     if (fail) throw new Error("broken");
     yield "all";
   }
-  const governed = govern({ listOrders: newTool(list), listItems: newTool((input) => list(input)) });
+  const guarded = govern({ listOrders: newTool(list), listItems: newTool((input) => list(input)) });
   const outputs = async (name, input, more) => {
     const seen = [];
-    for await (const part of streamText({ model: modelThatCalls([name, input]), prompt: "go", ...governed, ...more }).fullStream) {
+    for await (const part of streamText({ model: modelThatCalls([name, input]), prompt: "go", ...guarded, ...more }).fullStream) {
       if (part.type === "tool-result" || part.type === "tool-error") seen.push(part.output ?? part.error.message);
     }
     return seen.join();
@@ -104,7 +104,7 @@ test("a streaming tool streams, and a failure in its stream is recorded", async 
   assert.deepEqual((await records()).map((r) => r.result), ["done", "failed", "done", "done"]);
 });
 
-test("tools that cannot be governed are named at the start", async () => {
+test("tools that cannot be guarded are named at the start", async () => {
   const warned = once(process, "warning");
   govern({ askUser: newTool(), getOrder: newTool(() => {}), search: { type: "provider", id: "some.search", isProviderExecuted: true } });
   assert.match((await warned)[0].message, /does not govern.*: askUser, search$/);

@@ -24,10 +24,10 @@ const (
 
 // Result says whether a CLI runs the hook in a folder.
 type Result struct {
-	Governed bool
-	How      string
-	Fault    string // why the CLI does not run the hook, or why this is uncertain
-	Advice   string // how to fix it
+	Guarded bool
+	How     string
+	Fault   string // why the CLI does not run the hook, or why this is uncertain
+	Advice  string // how to fix it
 }
 
 // SessionTimeout limits a session. The first start of a CLI may be slow.
@@ -46,21 +46,21 @@ func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder st
 
 	program, err := cli.Program()
 	if err == nil {
-		result.Governed, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Folder: folder, Once: true})
+		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Folder: folder, Once: true})
 	}
 
 	switch {
 	case err != nil:
 		result.How = Read
-		result.Governed = plan.Empty()
+		result.Guarded = plan.Empty()
 		result.Fault = err.Error()
 		result.Advice = "run it by hand in this folder, then check again"
-		if !result.Governed {
+		if !result.Guarded {
 			result.Advice = "run `bizra up`"
 		}
-	case result.Governed && !plan.Empty():
+	case result.Guarded && !plan.Empty():
 		result.Advice = "run `bizra up`, which updates the settings"
-	case result.Governed:
+	case result.Guarded:
 	case !plan.Empty():
 		result.Fault = "its settings lack the hook, or have an old version of it"
 		result.Advice = "run `bizra up`"

@@ -120,7 +120,7 @@ func TestCheckOfACLI(t *testing.T) {
 		governed           bool
 		how, says          string
 	}{
-		{name: "governed", installed: true, governed: true, how: Ran},
+		{name: "guarded", installed: true, governed: true, how: Ran},
 		{name: "not installed", how: Ran, says: "settings lack the hook"},
 		{name: "hooks are off", behavior: "disobedient", installed: true, how: Ran, says: "ignored the hook"},
 		{
@@ -163,8 +163,8 @@ func TestCheckOfACLI(t *testing.T) {
 			}
 
 			r := Check(t.Context(), cli, h, home)
-			if r.Governed != c.governed || r.How != c.how || !strings.Contains(r.Fault, c.says) || (r.Fault != "") != (r.Advice != "") {
-				t.Errorf("Check = %+v, want governed %v, how %v, and a fault with %q", r, c.governed, c.how, c.says)
+			if r.Guarded != c.governed || r.How != c.how || !strings.Contains(r.Fault, c.says) || (r.Fault != "") != (r.Advice != "") {
+				t.Errorf("Check = %+v, want guarded %v, how %v, and a fault with %q", r, c.governed, c.how, c.says)
 			}
 		})
 	}

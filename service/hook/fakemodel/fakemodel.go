@@ -125,7 +125,7 @@ func (s *Server) id(prefix string) string {
 	return fmt.Sprintf("%s%d_%d", prefix, time.Now().UnixMilli(), s.ids)
 }
 
-// request has the members of the requests of all APIs.
+// request has the fields of the requests of all APIs.
 type request struct {
 	Model    string
 	Stream   bool

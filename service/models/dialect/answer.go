@@ -37,7 +37,7 @@ type reader struct {
 	textBytes, pieces int64 // of the output, for an estimate
 
 	events    int
-	chunkKind string // the member "object" of the chunks of Chat that have calls
+	chunkKind string // the field "object" of the chunks of Chat that have calls
 	oddity    string // see [reader.expect]
 
 	calls []*call

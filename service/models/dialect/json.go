@@ -15,11 +15,11 @@ import (
 // Limits of a JSON document.
 const (
 	depthMax   = 200
-	membersMax = 256     // of an object whose members are read
+	membersMax = 256     // of an object whose fields are read
 	countMax   = 1 << 31 // of tokens or choices, so that a product of two does not overflow
 )
 
-// value is a part of a JSON document. The zero value is a missing member. Reading it never fails, but may set the
+// value is a part of a JSON document. The zero value is a missing field. Reading it never fails, but may set the
 // document's fault.
 type value struct {
 	raw     []byte // a slice of the document
@@ -72,7 +72,7 @@ func (v value) each(visit func(name string, raw []byte) bool) {
 func (v value) is(first byte) bool { return len(v.raw) > 0 && v.raw[0] == first }
 func (v value) present() bool      { return len(v.raw) > 0 && !v.is('n') }
 
-// get returns a member. If another parser could find another one under that name, it sets the fault.
+// get returns a field. If another parser could find another one under that name, it sets the fault.
 func (v value) get(name string) (found value) {
 	for _, m := range v.members {
 		if !strings.EqualFold(m.name, name) {
@@ -120,7 +120,7 @@ func (v value) count() int64 {
 	return min(max(n, -1), countMax)
 }
 
-// index returns the member "index", a position in a list. Python would count a negative one from the end.
+// index returns the field "index", a position in a list. Python would count a negative one from the end.
 func (v value) index() int64 {
 	n := v.get("index").count()
 	v.require(n >= 0, "an index is negative")
@@ -134,8 +134,8 @@ func (v value) require(ok bool, fault string) {
 	}
 }
 
-// with returns the text of an object in which a member is replaced or added. All other bytes stay. It also replaces the
-// members whose name differs only in case, so that no parser finds another value.
+// with returns the text of an object in which a field is replaced or added. All other bytes stay. It also replaces the
+// fields whose name differs only in case, so that no parser finds another value.
 func (v value) with(name string, raw []byte) []byte {
 	var text []byte
 	done := 0

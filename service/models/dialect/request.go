@@ -82,7 +82,7 @@ type ToolResult struct {
 // toolPromptTokens is room for the instructions that a backend adds to a request with tools.
 const toolPromptTokens = 512
 
-// outputLimits returns the members that bound the output. llama.cpp accepts n_predict in every API.
+// outputLimits returns the fields that bound the output. llama.cpp accepts n_predict in every API.
 func outputLimits() []string {
 	return []string{"max_tokens", "max_completion_tokens", "max_output_tokens", "n_predict"}
 }
@@ -201,7 +201,7 @@ func (r *Request) words() (n int64) {
 	return n
 }
 
-// WithMember returns the request with a member set to the JSON of v. All other bytes stay.
+// WithMember returns the request with a field set to the JSON of v. All other bytes stay.
 func (r *Request) WithMember(name string, v any) *Request { return r.withRawMember(name, marshal(v)) }
 
 func (r *Request) withRawMember(name string, raw []byte) *Request {

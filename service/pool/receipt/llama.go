@@ -207,7 +207,7 @@ type answer struct {
 }
 
 // readAnswer reads a whole answer, or a stream of events that may be cut off. It takes the text from maps, because
-// encoding/json would also fill a struct from a member "Delta", which no client reads.
+// encoding/json would also fill a struct from a field "Delta", which no client reads.
 func readAnswer(body []byte) (a answer) {
 	events := []string{"data:" + string(body)}
 	member := "message"

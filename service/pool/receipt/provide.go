@@ -19,7 +19,7 @@ import (
 const (
 	chatPath = "/v1/chat/completions"
 
-	// auditable lists the members that an auditable request may have. With others, such as tools, stop or
+	// auditable lists the fields that an auditable request may have. With others, such as tools, stop or
 	// response_format, llama.cpp leaves tokens out of its report, or chooses them in ways that an audit does not
 	// repeat.
 	auditable = "model messages stream stream_options max_tokens max_completion_tokens seed temperature top_p " +

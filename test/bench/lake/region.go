@@ -22,7 +22,7 @@ const (
 	sessionSteps = 200 // 100 tool calls
 )
 
-// startRegion starts the only voter of the region in dir, which it founds if necessary.
+// startRegion starts the only voter of the region in dir, which it bootstraps if necessary.
 func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 	if _, err := os.Stat(dir); err != nil {
 		args := []string{"federation", "new", "--name", "bench", "--regions", "a", "--voters", "1", "--out", dir}

@@ -3,7 +3,7 @@
 // It drives only built programs, so it can compare two commits on one machine. Each load gets a new home in a temporary
 // folder, with the default constitution and higher quotas. A call is two events of Claude Code, PreToolUse and
 // PostToolUse. A run fails unless every call was allowed and the ledger has its result exactly once. With -guard it
-// measures the door of the SDKs instead, and with -gateway the gateway for models. It needs Linux.
+// measures the integration of the SDKs instead, and with -gateway the gateway for models. It needs Linux.
 package main
 
 import (

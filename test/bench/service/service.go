@@ -55,7 +55,8 @@ func withService(ctx context.Context, o options, use func(*service) error) (err 
 // path returns the path of a file in bizra's folder.
 func (s *service) path(name string) string { return filepath.Join(s.home, ".bizra", name) }
 
-// start runs `bizra up`. It founds the region beforehand, because a later change of the quotas would need a passphrase.
+// start runs `bizra up`. It bootstraps the region beforehand, because a later change of the quotas would need a
+// passphrase.
 func (s *service) start(ctx context.Context) error {
 	law, err := s.bizra(ctx, "constitution", "default")
 	if err != nil {
@@ -82,11 +83,11 @@ func (s *service) start(ctx context.Context) error {
 	}
 
 	_, err = s.bizra(ctx, "federation", "new", "--name", "local", "--regions", "local", "--voters", "1",
-		"--constitution", "policy.yaml", "--out", "founded")
+		"--constitution", "policy.yaml", "--out", "bootstrapped")
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(s.home, "founded", "local-1"), s.path("region")); err != nil {
+	if err := os.Rename(filepath.Join(s.home, "bootstrapped", "local-1"), s.path("region")); err != nil {
 		return err
 	}
 	if _, err := s.bizra(ctx, "up", "--yes"); err != nil {

@@ -21,7 +21,7 @@ const Start = 1_772_452_800_000
 // CosignSeconds is the time of the other regions' cosignatures, in Unix seconds.
 const CosignSeconds = 1_772_452_801
 
-// Region is a founded region.
+// Region is a bootstrapped region.
 type Region struct {
 	Fed     *fsmtest.Federation
 	Name    string

@@ -254,7 +254,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		w := d.inbox.waiting
 		d.inbox.mu.Unlock()
 		if len(w.applied) > appliedMax || !w.lost || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrors) != 2 {
-			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of copies",
+			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of mirrors",
 				len(w.applied), w.lost, len(w.received), w.dropped, len(w.mirrors))
 		}
 

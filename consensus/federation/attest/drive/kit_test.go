@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
-// testFederation has voters with real state machines on an in-memory network. Raft commits at once, and copies follow
+// testFederation has voters with real state machines on an in-memory network. Raft commits at once, and mirrors follow
 // at once.
 type testFederation struct {
 	t     *testing.T
@@ -283,7 +283,7 @@ func (z *zone) apply() {
 	}
 }
 
-// seal appends an entry, seals it and updates all copies.
+// seal appends an entry, seals it and updates all mirrors.
 func (z *zone) seal() {
 	z.mu.Lock()
 	now := time.Now().UnixMilli()
@@ -303,7 +303,7 @@ func (z *zone) seal() {
 	z.followed()
 }
 
-// followed brings every copy of the region's ledger up to date.
+// followed brings every mirror of the region's ledger up to date.
 func (z *zone) followed() {
 	for _, v := range z.f.all() {
 		if v.zone == z {

@@ -113,7 +113,7 @@ spec:
                   name: bizra-{{ $node }}
                   optional: true # one node may be missing; members have no keys of the region
                   items:
-                    {{- range $file := and $.Values.founding (eq $.part "voter") | ternary (append $files "founding") $files }}
+                    {{- range $file := and $.Values.bootstrap (eq $.part "voter") | ternary (append $files "bootstrap") $files }}
                     - {key: {{ $file }}, path: {{ $.name }}-{{ $i }}/{{ $file }}}
                     {{- end }}
               {{- end }}

@@ -38,12 +38,12 @@ class ApprovalRequired(Denied):
         self.approval = approval
 
 
-class NotGovernedWarning(UserWarning):
+class NotGuardedWarning(UserWarning):
     """A tool runs where bizra cannot check it, for example at the model's provider."""
 
 
-def not_governed(name: object) -> None:
-    warnings.warn(f"bizra neither checks nor records the tool {name}, because it cannot intercept it", NotGovernedWarning, 2)
+def not_guarded(name: object) -> None:
+    warnings.warn(f"bizra neither checks nor records the tool {name}, because it cannot intercept it", NotGuardedWarning, 2)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,7 +68,7 @@ Declarations = Mapping[str, Declaration]
 
 
 @dataclasses.dataclass(eq=False)
-class Governed:
+class Guarded:
     """What the decorator knows about a function. Adapters find it in the attribute `__bizra__`."""
 
     declaration: Declaration
@@ -79,7 +79,7 @@ class Governed:
 
 _session: ContextVar[str] = ContextVar("bizra.session", default="")
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
-judged: ContextVar[list[Governed | None]] = ContextVar("bizra.judged")
+judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
 
 
 @contextlib.contextmanager
@@ -110,7 +110,7 @@ class Call:
     """A call of a tool. Judge it with `begin`, and run it inside `running` if `denial` is None."""
 
     def __init__(self, tool: str, arguments: Message, function: object = None, declarations: Declarations | None = None) -> None:
-        self.function: Governed | None = getattr(function, "__bizra__", None)
+        self.function: Guarded | None = getattr(function, "__bizra__", None)
         self.declaration = (declarations or {}).get(tool) or (self.function.declaration if self.function else Declaration())
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.

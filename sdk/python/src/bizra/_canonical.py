@@ -67,7 +67,7 @@ def canonical(value: Any, depth_max: int = 34) -> bytes:
 
 
 def hash_without(domain: bytes, value: Object, member: str = "") -> str:
-    """Returns the BLAKE3 hash of an object, without the member that signs it."""
+    """Returns the BLAKE3 hash of an object, without the field that signs it."""
     return blake3(domain + canonical({name: v for name, v in value.items() if not member or name != member})).hexdigest()
 
 

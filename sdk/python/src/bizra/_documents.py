@@ -34,7 +34,7 @@ class Document:
         need("generation" in r or "keeps" not in r, "a region keeps entries, but has no generation")
         need(r["operators"] == sorted(r["operators"]), "the operators are not sorted")
         need(r.get("operators_needed", 1) <= len(r["operators"]), "a region needs more operators than it has")
-        need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 founding voters")
+        need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 bootstrap voters")
         need(len(set(retired) - set(keys)) == len(retired), "a key is retired twice, or is not the key of a node")
         return [*keys, *(key["key"] for key in former)]
 
@@ -95,7 +95,7 @@ def _changes(was: Document, new: Document, name: str) -> bool:
 
 def _check_continues(old: Object, r: Object, keeps_supply: bool) -> None:
     before, after = ([(voter["name"], voter["key"]) for voter in region["voters"]] for region in (old, r))
-    need(before == after, "the founding voters of a region change")
+    need(before == after, "the bootstrap voters of a region change")
     need(r.get("retired", [])[: len(old.get("retired", []))] == old.get("retired", []), "a retired key returns")
     _check_market(old, r, keeps_supply)
 

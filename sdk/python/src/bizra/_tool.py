@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
 from typing import Any, TypeVar, cast, overload
 
-from ._call import ApprovalRequired, Call, Declaration, Does, Governed, Kind, Label, judged, log
+from ._call import ApprovalRequired, Call, Declaration, Does, Guarded, Kind, Label, judged, log
 from ._guard import Message
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -55,9 +55,9 @@ class Gate:
     def __init__(self, function: Callable[..., Any], name: str, declaration: Declaration, wait: float) -> None:
         self.function, self.name, self.wait, self.signature = function, name, wait, inspect.signature(function)
         defaults = {p.name: p.default for p in self.signature.parameters.values() if p.default is not p.empty}
-        self.governed = Governed(declaration, defaults)
+        self.guarded = Guarded(declaration, defaults)
         self.wrapper = by_name[name] = functools.wraps(function)(self._wrap())
-        cast(Any, self.wrapper).__bizra__ = self.governed
+        cast(Any, self.wrapper).__bizra__ = self.guarded
 
     def _named(self, args: tuple[Any, ...], kwargs: Message) -> Message:
         named = dict(self.signature.bind(*args, **kwargs).arguments)
@@ -71,11 +71,11 @@ class Gate:
     def _call(self, args: tuple[Any, ...], kwargs: Message) -> Call | None:
         """Returns the call to judge, or None if an adapter has judged it."""
         with contextlib.suppress(LookupError, ValueError):
-            judged.get().remove(self.governed)
+            judged.get().remove(self.guarded)
             return None
         named = self._named(args, kwargs)
-        for key, admitted in list(self.governed.admitted.items()):
-            if (named == admitted or list(named.values()) == [admitted]) and self.governed.admitted.pop(key, None) is not None:
+        for key, admitted in list(self.guarded.admitted.items()):
+            if (named == admitted or list(named.values()) == [admitted]) and self.guarded.admitted.pop(key, None) is not None:
                 return None
         return Call(self.name, named, self.wrapper)
 

@@ -22,14 +22,15 @@ _SETTINGS_LEFT_OUT = (
 
 def govern(options: ClaudeAgentOptions, declarations: Declarations | None = None) -> ClaudeAgentOptions:
     """Returns the options with bizra's hooks. They cover built-in tools, MCP servers and subagents."""
-    door, hooks = _Door(options, declarations), dict(options.hooks or {})
-    hooks["PreToolUse"] = [*hooks.get("PreToolUse", []), HookMatcher(None, [door.before], PAUSE_SECONDS_MAX, on_failure="block")]
+    integration, hooks = _Integration(options, declarations), dict(options.hooks or {})
+    before = HookMatcher(None, [integration.before], PAUSE_SECONDS_MAX, on_failure="block")
+    hooks["PreToolUse"] = [*hooks.get("PreToolUse", []), before]
     for event in ("PostToolUse", "PostToolUseFailure", "Stop"):
-        hooks[event] = [*hooks.get(event, []), HookMatcher(None, [door.after])]
+        hooks[event] = [*hooks.get(event, []), HookMatcher(None, [integration.after])]
     if options.setting_sources is None and _has_installed_hook(options):
         warnings.warn(_SETTINGS_LEFT_OUT, stacklevel=2)
         options = dataclasses.replace(options, setting_sources=["project", "local"])
-    return dataclasses.replace(options, hooks=hooks, can_use_tool=door.can_use_tool if options.can_use_tool else None)
+    return dataclasses.replace(options, hooks=hooks, can_use_tool=integration.can_use_tool if options.can_use_tool else None)
 
 
 def _has_installed_hook(options: ClaudeAgentOptions) -> bool:
@@ -40,7 +41,7 @@ def _has_installed_hook(options: ClaudeAgentOptions) -> bool:
         return False
 
 
-class _Door:
+class _Integration:
     def __init__(self, options: ClaudeAgentOptions, declarations: Declarations | None) -> None:
         self.ask: Any = options.can_use_tool
         self.declarations = declarations

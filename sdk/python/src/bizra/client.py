@@ -47,7 +47,7 @@ class Receipt:
     members: Object = field(repr=False)  # all of them, such as `index`, `finality`, `fate` and `budget`
 
     def __getattr__(self, name: str) -> Any:
-        """Makes each member an attribute, as in `receipt.finality`."""
+        """Makes each field an attribute, as in `receipt.finality`."""
         members = vars(self).get("members", {})  # copy and pickle ask for attributes before they set any
         if name not in members:
             raise AttributeError(f"this receipt has no {name!r}, only {', '.join(members)}")
@@ -247,7 +247,7 @@ class _Operations(Nodes):
 
     @operation
     def step(self, /, parent: Receipt, to: str, operation: str, description: str, **data: Any) -> Steps[Receipt]:
-        """Goes on to a state. `data` has further members of `session.transition`, such as `input`, `observation` or `effects`.
+        """Goes on to a state. `data` has further fields of `session.transition`, such as `input`, `observation` or `effects`.
 
         Without `effects`, a step to computing gets those of its command, or else is signed as unknown.
         """

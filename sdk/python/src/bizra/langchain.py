@@ -15,7 +15,7 @@ from langgraph.func import task
 from langgraph.runtime import Runtime
 from langgraph.types import interrupt
 
-from ._call import ApprovalRequired, Call, Declarations, Denied, not_governed
+from ._call import ApprovalRequired, Call, Declarations, Denied, not_guarded
 
 # The answers to a pause that let a signed call run. Every other one is a rejection.
 _YES = (True, "yes", "approve", "approved", {"approved": True}, {"type": "approve"}, {"decisions": [{"type": "approve"}]})
@@ -46,7 +46,7 @@ class Govern(AgentMiddleware[Any, Any]):
     def wrap_model_call(self, request: Any, handler: Any) -> Any:
         for tool in request.tools:
             if isinstance(tool, dict):  # the provider runs it
-                not_governed(tool.get("name") or tool.get("type") or tool)
+                not_guarded(tool.get("name") or tool.get("type") or tool)
         return handler(request)
 
     async def awrap_model_call(self, request: Any, handler: Any) -> Any:
@@ -92,7 +92,7 @@ def _note(call: Call, result: object) -> object:
 
 
 class ToolNode(prebuilt.ToolNode):
-    """LangGraph's ToolNode, governed. Each call is a task, because a resumed node would otherwise repeat its finished calls."""
+    """LangGraph's ToolNode, guarded. Each call is a task, because a resumed node would otherwise repeat its finished calls."""
 
     def __init__(self, tools: Sequence[Any], declarations: Declarations | None = None, **options: Any) -> None:
         govern = Govern(declarations)

@@ -9,7 +9,7 @@ from agents.tool import maybe_invoke_function_tool_failure_error_function, set_f
 from agents.tool_context import ToolContext
 from agents.util._approvals import evaluate_function_tool_approval
 
-from ._call import ApprovalRequired, Call, Declarations, current_session, not_governed
+from ._call import ApprovalRequired, Call, Declarations, current_session, not_guarded
 
 A = TypeVar("A", bound=Agent[Any])
 
@@ -26,7 +26,7 @@ def govern(agent: A, declarations: Declarations | None = None) -> A:
     async def get_all_tools(self: A, run_context: RunContextWrapper[Any]) -> list[Tool]:
         tools = await base.get_all_tools(self, run_context)
         _follow(self, tools, declarations)
-        return [_governed(tool, declarations) if isinstance(tool, FunctionTool) else tool for tool in tools]
+        return [_guarded(tool, declarations) if isinstance(tool, FunctionTool) else tool for tool in tools]
 
     # The SDK has no hook that can deny one call. A subclass, unlike an attribute, survives `clone`.
     agent.__class__ = type(base.__name__, (base,), {"get_all_tools": get_all_tools, "_bizra_governs": True})
@@ -38,7 +38,7 @@ def _follow(agent: Agent[Any], tools: list[Tool], declarations: Declarations | N
     """Governs the agents that this one can reach, and names what it cannot govern."""
     for tool in tools:
         if not isinstance(tool, FunctionTool):
-            not_governed(tool.name)
+            not_guarded(tool.name)
         elif isinstance(tool._agent_instance, Agent):
             govern(tool._agent_instance, declarations)
     for handoff in agent.handoffs:
@@ -46,10 +46,10 @@ def _follow(agent: Agent[Any], tools: list[Tool], declarations: Declarations | N
         if isinstance(target, Agent):
             govern(target, declarations)
         else:
-            not_governed(getattr(handoff, "tool_name", handoff))
+            not_guarded(getattr(handoff, "tool_name", handoff))
 
 
-def _governed(tool: FunctionTool, declarations: Declarations | None) -> FunctionTool:
+def _guarded(tool: FunctionTool, declarations: Declarations | None) -> FunctionTool:
     raising = set_function_tool_failure_error_function(copy.copy(tool), None)  # the original turns a failure into text
     decided: dict[tuple[str, str, str], Call] = {}  # lives for one turn, as this copy of the tool does
 
@@ -93,9 +93,9 @@ def _governed(tool: FunctionTool, declarations: Declarations | None) -> Function
                 raise
             return message
 
-    governed = copy.copy(tool)
-    governed.needs_approval, governed.on_invoke_tool = needs_approval, invoke
-    return governed
+    guarded = copy.copy(tool)
+    guarded.needs_approval, guarded.on_invoke_tool = needs_approval, invoke
+    return guarded
 
 
 def approval(interruption: ToolApprovalItem) -> str | None:

@@ -8,7 +8,7 @@ from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
-from ._call import ApprovalRequired, Call, Declarations, not_governed
+from ._call import ApprovalRequired, Call, Declarations, not_guarded
 
 
 @dataclass
@@ -27,7 +27,7 @@ class Govern(AbstractCapability[Any]):
     async def before_model_request(self, ctx: RunContext[Any], request_context: ModelRequestContext) -> ModelRequestContext:
         offered = request_context.model_request_parameters
         for name in [t.kind for t in offered.native_tools] + [t.name for t in offered.function_tools if t.kind == "external"]:
-            not_governed(name)
+            not_guarded(name)
         return request_context
 
 

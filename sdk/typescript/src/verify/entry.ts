@@ -99,7 +99,7 @@ export interface Session { id: string; opener: string; agents: string[]; tips: T
 export interface Tip { hash: string; state: string; index: number }
 const states = ["init", "active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated"];
 
-/** readSession decodes a session's record, which is CBOR. It reads the members in their order, so it needs no recursion. */
+/** readSession decodes a session's record, which is CBOR. It reads the fields in their order, so it needs no recursion. */
 export function readSession(record: Uint8Array): Session {
   let at = 0;
   const sound = (ok: unknown) => need(ok, `the session's record is malformed before byte ${at}`);

@@ -59,7 +59,7 @@ function checkRegion(was: Document, r: Region, version: bigint): boolean {
   }
   if (begins) return true;
   const fixed = (r: Region) => [r.generation, r.keeps, r.voters.map((v) => [v.name, v.key])];
-  rule(same(fixed(r), fixed(old)), "must keep generation, keeps and its founding voters");
+  rule(same(fixed(r), fixed(old)), "must keep generation, keeps and its bootstrap voters");
   rule(same(r.former_log_keys ?? [], [...old.former_log_keys ?? [], ...newKeys[0] ? [{ key: old.log_key, until: was.version }] : []]), "must list its former log keys");
   rule((old.retired ?? []).every((key, i) => r.retired?.[i] === key), "must keep its retired keys");
   return newKeys[0];

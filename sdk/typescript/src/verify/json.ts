@@ -1,5 +1,5 @@
 // Strict JSON, its canonical form, and readers that check the form of a value. JSON.parse cannot do this work: it accepts
-// repeated members and lone surrogates, and forgets how a number was written.
+// repeated fields and lone surrogates, and forgets how a number was written.
 
 /** A Fault says why a part of a bundle or a document is not valid. */
 export class Fault extends Error {}
@@ -65,7 +65,7 @@ export function parse(input: string | Uint8Array, bytesMax: number, depthMax: nu
 // Names are sorted by code point. JavaScript compares UTF-16 units, so move the surrogates behind all others.
 const sortKey = (s: string) => s.replace(/[\ud800-\uffff]/g, (c) => String.fromCharCode(c.charCodeAt(0) + (c < "\ue000" ? 0x2000 : -0x800)));
 
-/** canonical returns the text that is hashed, which is ASCII. It leaves out the member of v with the name without. */
+/** canonical returns the text that is hashed, which is ASCII. It leaves out the field of v with the name without. */
 export function canonical(v: Json, without?: string): string {
   if (Array.isArray(v)) return `[${v.map((e) => canonical(e)).join()}]`;
   if (v instanceof Map) {
@@ -79,7 +79,7 @@ export function canonical(v: Json, without?: string): string {
 export const quote = (s: string) => canonical(s.slice(0, 128));
 export const numberText = (v?: Json) => v && typeof v === "object" && "number" in v ? v.number : undefined;
 
-/** A Form reads a value or throws a Fault. v is undefined for a missing member, and at names the member. */
+/** A Form reads a value or throws a Fault. v is undefined for a missing field, and at names the field. */
 export type Form<T> = (v: Json | undefined, at: string) => T;
 
 export const form = <T>(what: string, read: (v?: Json) => T | undefined): Form<T> => (v, at) => {
@@ -107,12 +107,12 @@ export const int = (min = -(2n ** 63n), max = 2n ** 63n - 1n) => form(min === ma
 export const list = <T>(f: Form<T>, max: number, min = 0): Form<T[]> => (v, at) =>
   form(`an array of ${min} to ${max} elements`, (v) => Array.isArray(v) && v.length >= min && v.length <= max ? v : undefined)(v, at).map((e, i) => f(e, `${at}[${i}]`));
 
-/** object reads an object that has no other members than those of shape. */
+/** object reads an object that has no other fields than those of shape. */
 export const object = <S extends Record<string, Form<unknown>>>(shape: S): Form<{ [K in keyof S]: ReturnType<S[K]> }> => (v, at) => {
   const members = anyObject(v, at), read = Object.entries(shape).map(([name, f]) => [name, f(members.get(name), `${at}.${name}`)]);
   for (const name of members.keys()) if (!Object.hasOwn(shape, name)) throw new Fault(`${at} has the unknown member ${quote(name)}`);
   return Object.fromEntries(read);
 };
 
-/** all returns a shape in which several members have one form. */
+/** all returns a shape in which several fields have one form. */
 export const all = <T>(f: Form<T>, names: string) => Object.fromEntries(names.split(" ").map((name) => [name, f]));
