@@ -58,3 +58,18 @@ func TestAWrongFieldOfCallMetaSpoilsNoOther(t *testing.T) {
 		t.Errorf("got %+v, want the rule, the tier and the time", got)
 	}
 }
+
+// FuzzCallMeta checks that whatever an agent writes into meta can be read, and encoded again.
+func FuzzCallMeta(f *testing.F) {
+	f.Add([]byte(`{"meta":{"log":[],"output":1,"inference":{"took_ms":"long","cost":1e300}}}`))
+	f.Add([]byte(`{"meta":[7]}`))
+	f.Fuzz(func(t *testing.T, written []byte) {
+		data, err := pci.Parse(written, pci.Limits{})
+		if err != nil {
+			return
+		}
+		if _, err := json.Marshal(ReadCallMeta(data)); err != nil {
+			t.Errorf("encoding the meta of %s: %v, want no error", written, err)
+		}
+	})
+}
