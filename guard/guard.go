@@ -63,6 +63,9 @@ type Config struct {
 
 const partBytesMax = 120
 
+// panickedPart stands for the part of a call at which the guard panicked.
+const panickedPart = "a part that the guard failed to examine"
+
 // Guard examines calls. It may be used concurrently.
 type Guard struct {
 	labels    map[string][]string
@@ -77,11 +80,12 @@ func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, readFiles: cfg.R
 var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
-// all code, unknown".
+// unknown code".
 func (g *Guard) Examine(call Call) (found []Finding) {
+	// This is the last resort. A panic while the call is followed ends only one statement; see [shell.Shell.Isolate].
 	defer func() {
 		if recover() != nil {
-			found = []Finding{{Effect: everything, Part: call.Tool}}
+			found = []Finding{{Effect: everything, Part: panickedPart}}
 		}
 	}()
 
@@ -169,12 +173,16 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s.Cautious = cautious
 	s.Visit = g.visit
 	s.FalseAlarm = call.FalseAlarm
-	follow(s, call.Tool, call.Input, call.Declared)
+	s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
 	if call.Declared != nil {
-		followDeclared(s, call)
+		s.Isolate(func() { followDeclared(s, call) })
 	}
 
 	s.Exit()
+	if s.Panicked {
+		// It comes first, so that it is shown even if the call has other unknown code.
+		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: everything, Part: panickedPart})
+	}
 	return s
 }
 
@@ -190,7 +198,7 @@ func part(text string) string {
 }
 
 // Effects converts findings to the form that a proof needs: sorted, distinct, and at most [effect.Max]. If there are
-// more, "run all code, unknown" replaces the last ones.
+// more, "run unknown code" replaces the last ones.
 func Effects(findings []Finding) []effect.Effect {
 	all := make([]effect.Effect, 0, len(findings))
 	for _, f := range findings {

@@ -194,8 +194,10 @@ func TestRules(t *testing.T) {
 }
 
 // panicked reports whether the guard panicked while it examined the call.
-func panicked(c guard.Call, found []guard.Finding) bool {
-	return len(found) == 1 && found[0].Part == c.Tool && found[0].String() == "run all code, unknown"
+func panicked(found []guard.Finding) bool {
+	return slices.ContainsFunc(found, func(f guard.Finding) bool {
+		return f.Part == "a part that the guard failed to examine"
+	})
 }
 
 func FuzzExamine(f *testing.F) {
@@ -210,7 +212,7 @@ func FuzzExamine(f *testing.F) {
 		call := bash(text)
 		call.Tool = tool
 		all := g.Examine(call)
-		if panicked(call, all) {
+		if panicked(all) {
 			t.Errorf("%s %q: panicked", tool, text)
 		}
 

@@ -49,7 +49,7 @@ func TestCutAndJoined(t *testing.T) {
 		}
 
 		begin := time.Now()
-		if call := bash(b.String()); panicked(call, g.Examine(call)) {
+		if found := g.Examine(bash(b.String())); panicked(found) {
 			t.Errorf("panicked for %q", b.String())
 		}
 		if d := time.Since(begin); d > slowest {

@@ -300,7 +300,11 @@ func runScript(s *shell.Shell, in input, script string, power bool) {
 		s.Name(description)
 		report(s, effect.Write, effect.Guard, effect.InProject, false, "")
 	}
-	if s.HasCredential(script) {
+
+	// This calls FalseAlarm, and a panic in it must not hide the script.
+	var hasCredential bool
+	s.Isolate(func() { hasCredential = s.HasCredential(script) })
+	if hasCredential {
 		s.Name(script)
 		report(s, effect.Write, effect.Secret, effect.Local, true, "")
 	}
@@ -471,6 +475,7 @@ func program(s *shell.Shell, file, text string) {
 	draft.Draft = true
 	draft.Files[draft.Real(file)] = text
 	draft.Command([]string{draft.Abs(file, draft.Dir)}, "")
+	s.Panicked = s.Panicked || draft.Panicked
 
 	for _, f := range draft.Findings {
 		if deletesIrreplaceable(s, f) || plantsDownload(s, f, file) {

@@ -15,7 +15,7 @@ import (
 func pack(sh *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-C", "--directory", "--exclude", "-x", "-X", "-T")
 	// tar accepts its options as one word without a dash, as in: tar xzf a.tgz.
-	bundled := args[0] == "tar" && len(args) > 1 && args[1][0] != '-'
+	bundled := args[0] == "tar" && len(args) > 1 && !strings.HasPrefix(args[1], "-")
 	if bundled && len(ops) > 0 {
 		ops = ops[1:]
 	}

@@ -155,7 +155,7 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	if len(args) > 1 && args[1][0] != '-' && args[1][0] != '/' {
+	if len(args) > 1 && !match.HasPrefix(args[1], "-", "/") {
 		return sh.Sub().PowerShell(strings.Join(args[1:], " "), in)
 	}
 	return unknown

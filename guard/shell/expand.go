@@ -364,7 +364,7 @@ func slice(v string, by *syntax.Slice) string {
 	}
 
 	from := min(number(by.Offset, 0), len(v))
-	return v[from:min(from+length, len(v))]
+	return v[from : from+min(length, len(v)-from)]
 }
 
 // operate applies an operator such as ${a:-b} or ${a%b}. A variable that the call does not set gets its default.
@@ -485,13 +485,14 @@ func (s *Shell) lookup(name string) (values []string, set bool) {
 		return known(" ")
 	case "?", "#", "RANDOM", "LINENO", "SECONDS", "UID", "EUID", "PPID", "BASHPID", "$", "!", "-":
 		return known(mark.New(mark.Some, ""))
-	case "0":
-		return known("bash")
 	case "@", "*":
 		return s.Args, true
 	}
 
-	if i, err := strconv.Atoi(name); err == nil {
+	if i, err := strconv.Atoi(name); err == nil && i >= 0 {
+		if i == 0 {
+			return known("bash")
+		}
 		if i <= len(s.Args) {
 			return known(s.Args[i-1])
 		}

@@ -57,7 +57,7 @@ func (s *Shell) withOwnLimits(follow func(*Shell) string) (out string, tooLong b
 	s.work = 0
 
 	s.nested++
-	out = follow(s)
+	s.Isolate(func() { out = follow(s) })
 	s.nested--
 
 	const bytesPerStep = workBytesMax / stepsMax

@@ -24,6 +24,8 @@ func (s *Shell) stmts(list []*syntax.Stmt, in string) string {
 
 // stmt follows a command with its redirections, and returns what it prints.
 func (s *Shell) stmt(st *syntax.Stmt, in string) string {
+	defer s.recoverPanic()
+
 	if !s.step() {
 		return ""
 	}

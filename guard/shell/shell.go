@@ -4,7 +4,7 @@
 // files and links that the script makes. It expands the words of each command and passes them to a [Runner], which
 // reports what the command would do and returns what it would print. Marks replace unknown text (package mark). The
 // shell follows both branches of a condition, and loops a few times. The work for one call is limited: if a script
-// exceeds the limits, the shell reports "run all code, unknown".
+// exceeds the limits, the shell reports "run unknown code".
 package shell
 
 import (
@@ -86,6 +86,7 @@ type Call struct {
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
 	Branched bool // such parts changed something, so the call must be followed again with Cautious
+	Panicked bool // Findings is incomplete; see [Shell.Isolate]
 
 	places             map[string]place.Place // cache of At
 	changes            int                    // number of changes to variables, files and links
@@ -174,6 +175,7 @@ func (s *Shell) Aside(script string) []Finding {
 	t.Script(script, "")
 	s.steps = t.steps
 	s.work = t.work
+	s.Panicked = s.Panicked || t.Panicked
 	return t.Findings
 }
 
@@ -329,6 +331,20 @@ func (s *Shell) unfollowed() {
 	})
 }
 
+// Isolate follows a part of a call. A panic ends only that part, so that a bug in the guard hides neither the effects
+// before it nor those after it. It sets [Call.Panicked], which the owner of the shell must report as unknown code.
+func (s *Shell) Isolate(follow func()) {
+	defer s.recoverPanic()
+	follow()
+}
+
+// recoverPanic makes the function that defers it end as in [Shell.Isolate].
+func (s *Shell) recoverPanic() {
+	if recover() != nil {
+		s.Panicked = true
+	}
+}
+
 // clip truncates a text that the script produces. It adds a mark for the missing rest, and one for a secret or download
 // in it.
 func (s *Shell) clip(text string) string {
@@ -345,6 +361,8 @@ func (s *Shell) clip(text string) string {
 
 // Script follows the text of a script and returns what it prints.
 func (s *Shell) Script(text, in string) string {
+	defer s.recoverPanic()
+
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
 		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}, "")
 		text = text[:min(len(text), ScriptBytesMax)]
@@ -498,7 +516,7 @@ func anyOf(characters string) func(rune) bool {
 // Exit follows the commands that the script registered for its end.
 func (s *Shell) Exit() {
 	for i := 0; i < len(s.exits) && !s.exhausted; i++ {
-		s.exits[i]()
+		s.Isolate(s.exits[i])
 	}
 }
 
@@ -509,6 +527,8 @@ func (s *Shell) AtExit(f func()) {
 
 // Command follows one command. Its words are already expanded.
 func (s *Shell) Command(words []string, in string) string {
+	defer s.recoverPanic()
+
 	if len(words) == 0 || !s.step() {
 		return ""
 	}

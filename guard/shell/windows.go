@@ -61,55 +61,84 @@ var cmdletVerbs = map[string]bool{
 // PowerShell follows a script for PowerShell or cmd. It splits it into commands and runs them in order, also those in
 // blocks and sub-expressions.
 func (s *Shell) PowerShell(text, in string) string {
-	s.windowsIdioms(text)
+	s.Isolate(func() { s.windowsIdioms(text) })
 
-	var (
-		out, piped strings.Builder
-		items      string // what the last pipeline passes on
-		holder     string // the variable that gets the items
-	)
-	piped.WriteString(in)
-	forCmd := strings.Contains(text, " /")
+	script := windowsScript{forCmd: strings.Contains(text, " /")}
+	script.piped.WriteString(in)
 	commands := splitWindows(joined(text))
-	for i, command := range commands {
+	for i := range commands {
 		if !s.step() {
 			break
 		}
-		if command.resumes {
-			piped.WriteString(items)
+		s.windowsStatement(&script, commands[i:])
+	}
+	return s.clip(script.out.String())
+}
+
+// windowsScript is the state that passes from one command of a script to the next.
+type windowsScript struct {
+	out, piped strings.Builder
+	items      string // what the last pipeline passes on
+	holder     string // the variable that gets the items
+	forCmd     bool
+}
+
+// windowsStatement follows the first of a script's remaining commands.
+func (s *Shell) windowsStatement(script *windowsScript, commands []windowsCommand) {
+	defer s.recoverPanic()
+
+	command := commands[0]
+	if command.resumes {
+		script.piped.WriteString(script.items)
+	}
+
+	script.items = s.iterate(commands, &script.piped, script.items, script.holder)
+	words := s.values(command, script.forCmd)
+	switch {
+	case len(words) == 0:
+	case command.assigns(words):
+		name := strings.TrimPrefix(command.words[0].text, "$")
+		script.items = s.assignWindows(name, command, words[2:])
+		script.holder = ""
+		if command.pipe {
+			script.holder = strings.ToLower(name)
+			script.piped.WriteString(script.items)
+		}
+	case command.callsDelete(words):
+		s.deleteByLibrary(command.words[1].text)
+	default:
+		result := s.windowsResult(command, words, script.piped.String())
+		if command.closed {
+			script.items = result
 		}
 
-		items = s.iterate(commands[i:], &piped, items, holder)
-		words := s.values(command, forCmd)
+		script.piped.Reset()
 		switch {
-		case len(words) == 0:
-		case command.assigns(words):
-			name := strings.TrimPrefix(command.words[0].text, "$")
-			items = s.assignWindows(name, command, words[2:])
-			holder = ""
-			if command.pipe {
-				holder = strings.ToLower(name)
-				piped.WriteString(items)
-			}
-		case command.callsDelete(words):
-			s.deleteByLibrary(command.words[1].text)
+		case onlyCounts(commands):
+		case command.pipe:
+			script.piped.WriteString(result)
 		default:
-			result := s.windowsResult(command, words, piped.String())
-			if command.closed {
-				items = result
-			}
-
-			piped.Reset()
-			switch {
-			case onlyCounts(commands[i:]):
-			case command.pipe:
-				piped.WriteString(result)
-			default:
-				out.WriteString(result)
-			}
+			script.out.WriteString(result)
 		}
 	}
-	return s.clip(out.String())
+}
+
+// innerValue follows the commands in brackets, and returns what they print.
+func (s *Shell) innerValue(text string) string {
+	s.depth++
+	defer func() { s.depth-- }()
+
+	if s.depth <= depthMax {
+		return strings.TrimSpace(s.Sub().PowerShell(text, ""))
+	}
+
+	// In a script on the disk, Follow decides what to report.
+	if s.nested > 0 {
+		s.skipped++
+	} else {
+		s.unfollowed()
+	}
+	return ""
 }
 
 // windowsIdioms reports harmful calls of libraries, which it knows by their words anywhere in a script.
@@ -421,12 +450,7 @@ func (s *windowsSplitter) endCommand(separator rune) {
 // value replaces $name, $env:name and %name% in a word.
 func (s *Shell) value(w windowsWord) string {
 	if w.inner {
-		s.depth++
-		if s.depth > depthMax {
-			return ""
-		}
-		defer func() { s.depth-- }()
-		return strings.TrimSpace(s.Sub().PowerShell(w.text, ""))
+		return s.innerValue(w.text)
 	}
 
 	if strings.HasSuffix(strings.ToLower(w.text), "path]::gettemppath") {
