@@ -21,7 +21,6 @@ import (
 type Claims struct {
 	Ihsan, SNR float64
 	PolicyHash string // "" if the payload is not signed yet
-	Approved   bool   // the state has a usable approval, which data.approval names
 }
 
 // Threshold is a value that a proof must reach.
@@ -67,7 +66,8 @@ func Predict(policy *constitution.Constitution, actionName string, data pci.Valu
 	}
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		step, err := fsm.JudgeStep(policy, data, claims.SNR, claims.Approved)
+		const approved = false // only the ledger knows of signed approvals
+		step, err := fsm.JudgeStep(policy, data, claims.SNR, approved)
 		if err != nil {
 			return decision, err
 		}

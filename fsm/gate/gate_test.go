@@ -31,8 +31,6 @@ func TestPredict(t *testing.T) {
 	const effects = `"does":"run","what":"code","where":"project"`
 	removal, discard := with(effects, home), with(effects, edits)
 	good := gate.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash()}
-	approved := good
-	approved.Approved = true
 	call := `"approval":"` + strings.Repeat("0a", 32) + `","meta"`
 	for _, c := range []struct {
 		name, data string
@@ -64,11 +62,10 @@ func TestPredict(t *testing.T) {
 			"a rule that denies", removal, good, gate.ByRule,
 			`rule "home-or-system" denies this call, because it would delete all files in home.`,
 		},
-		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), approved, gate.ByRule, "denies"},
+		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, gate.ByRule, "denies"},
 		{"a rule that asks", discard, good, gate.ByRule, "approve the call with approval.grant"},
 		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, gate.ByNone, ""},
-		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), approved, gate.ByNone, ""},
-		{"one that is not in the state", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByRule, "approval"},
+		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByRule, "approval"},
 		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, gate.ByRule, "must say in data.effects"},
 		{
 			"a read needs none", strings.Replace(with(`,"effects":[{`+effects+`}]`, ""), "execute", "read", 1), good,
