@@ -129,12 +129,12 @@ func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
 
 // successor parses a document and checks that it may follow the one in force. For region.recover, it checks that the
 // document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
-func (m *Machine) successor(text []byte, a *adoption) (*federation.Document, error) {
-	next, err := federation.Parse(text)
+func (m *Machine) successor(data []byte, a *adoption) (*federation.Document, error) {
+	next, err := federation.Parse(data)
 	if err != nil {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt cannot be read: %.400s", err)
 	}
-	if !bytes.Equal(next.Canonical(), text) {
+	if !bytes.Equal(next.Canonical(), data) {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt must be in canonical form")
 	}
 

@@ -94,9 +94,9 @@ type Validation struct {
 	// Origin is the region that signed the message, or empty. An accepted message from another region shows that this
 	// node is not isolated.
 	Origin string
-	// Of names the relay limit that the message counts against; Origin if empty. Messages that others than the region
-	// itself can produce without end need a limit of their own, or they would use up the region's.
-	Of string
+	// RelayLimit names the relay limit that the message counts against; Origin if empty. Messages that others than the
+	// region itself can produce without end need a limit of their own, or they would use up the region's.
+	RelayLimit string
 	// Why says what is wrong with a rejected message.
 	Why string
 }

@@ -318,7 +318,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 
 	// Above the relay limit, the message is delivered here, but GossipSub is told to drop it.
 	result := r.result(t, from, validation)
-	if validation.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(validation.Of, validation.Origin), now) {
+	if validation.Result == Accept && !r.mayRelay(t.Kind, cmp.Or(validation.RelayLimit, validation.Origin), now) {
 		r.metrics.dropped.WithLabelValues("relay").Inc()
 		return Ignore
 	}

@@ -473,7 +473,7 @@ func harmlessSetting(file, text string) bool {
 func program(s *shell.Shell, file, text string) {
 	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
 	draft.Draft = true
-	draft.Files[draft.Real(file)] = text
+	draft.Written[draft.Real(file)] = text
 	draft.Command([]string{draft.Abs(file, draft.Dir)}, "")
 	s.Panicked = s.Panicked || draft.Panicked
 

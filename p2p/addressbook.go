@@ -97,8 +97,8 @@ func bookFields(m *pci.Fields, peers *[]bookPeer) {
 	}
 }
 
-func (b *AddressBook) parse(text []byte) error {
-	v, err := pci.Parse(text, pci.Limits{BytesMax: BookBytesMax, DepthMax: bookDepthMax})
+func (b *AddressBook) parse(data []byte) error {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: BookBytesMax, DepthMax: bookDepthMax})
 	if err != nil {
 		return err
 	}

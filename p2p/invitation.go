@@ -128,8 +128,8 @@ func (inv *Invitation) check() error {
 }
 
 // ParseInvitation parses an invitation in JSON with any spacing. [Invitation.Verify] checks it.
-func ParseInvitation(text []byte) (Invitation, error) {
-	v, err := pci.Parse(text, pci.Limits{BytesMax: InvitationBytesMax, DepthMax: invitationDepthMax})
+func ParseInvitation(data []byte) (Invitation, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: InvitationBytesMax, DepthMax: invitationDepthMax})
 	if err != nil {
 		return Invitation{}, fmt.Errorf("%w: %w", ErrInvitation, err)
 	}
@@ -203,8 +203,8 @@ type Credential struct {
 func (c *Credential) Canonical() []byte { return c.canonical }
 
 // NewCredential parses an invitation and verifies it against a document. Errors wrap [ErrInvitation].
-func NewCredential(text []byte, d *federation.Document) (*Credential, error) {
-	inv, err := ParseInvitation(text)
+func NewCredential(data []byte, d *federation.Document) (*Credential, error) {
+	inv, err := ParseInvitation(data)
 	if err == nil {
 		err = inv.checkDocument(d)
 	}

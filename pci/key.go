@@ -118,8 +118,8 @@ func loadKey(path string) (*PrivateKey, error) {
 }
 
 // parseKey parses the content of a key file.
-func parseKey(text []byte) (*PrivateKey, error) {
-	block, rest := pem.Decode(text)
+func parseKey(data []byte) (*PrivateKey, error) {
+	block, rest := pem.Decode(data)
 	if block == nil || len(bytes.TrimSpace(rest)) > 0 {
 		return nil, errors.New("it must hold one PEM block and nothing after it")
 	}
@@ -161,8 +161,8 @@ func (k *PrivateKey) Save(path string) error {
 	return nil
 }
 
-func writeDurably(f *os.File, text []byte) error {
-	_, err := f.Write(text)
+func writeDurably(f *os.File, data []byte) error {
+	_, err := f.Write(data)
 	if err == nil {
 		err = f.Sync()
 	}

@@ -28,12 +28,12 @@ func marshalOpenSSH(key ed25519.PrivateKey) []byte {
 }
 
 // parseOpenSSH returns nil if the key is not an Ed25519 key or has a passphrase.
-func parseOpenSSH(text []byte) ed25519.PrivateKey {
-	if len(text) < opensshSeedAt+ed25519.PrivateKeySize || !strings.HasPrefix(string(text), opensshHeader) {
+func parseOpenSSH(data []byte) ed25519.PrivateKey {
+	if len(data) < opensshSeedAt+ed25519.PrivateKeySize || !strings.HasPrefix(string(data), opensshHeader) {
 		return nil
 	}
-	key := ed25519.NewKeyFromSeed(text[opensshSeedAt:][:ed25519.SeedSize])
-	if string(key) != string(text[opensshSeedAt:][:ed25519.PrivateKeySize]) {
+	key := ed25519.NewKeyFromSeed(data[opensshSeedAt:][:ed25519.SeedSize])
+	if string(key) != string(data[opensshSeedAt:][:ed25519.PrivateKeySize]) {
 		return nil
 	}
 	return key

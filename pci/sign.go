@@ -83,12 +83,12 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 }
 
 // assemble appends the field signature and the second part of a canonical form to the first part.
-func assemble(text []byte, signature [64]byte, after []byte) []byte {
-	text = append(text, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
-	text = append(text, `,"signed_fields":`+signedFields+`,"value":"`...)
-	text = hex.AppendEncode(text, signature[:])
-	text = append(text, `"}`...)
-	return append(text, after...)
+func assemble(data []byte, signature [64]byte, after []byte) []byte {
+	data = append(data, `,"signature":{"algorithm":"`+SignatureAlgorithm+`"`...)
+	data = append(data, `,"signed_fields":`+signedFields+`,"value":"`...)
+	data = hex.AppendEncode(data, signature[:])
+	data = append(data, `"}`...)
+	return append(data, after...)
 }
 
 // canonical returns the canonical form in two parts. The field signature belongs between them.

@@ -172,8 +172,8 @@ func (v Value) Contains(part string) bool { return strings.Contains(v.text, part
 func (v Value) MarshalJSON() ([]byte, error) { return v.AppendCanonical(nil), nil }
 
 // UnmarshalJSON is [Parse] with the limits of an envelope.
-func (v *Value) UnmarshalJSON(text []byte) error {
-	parsed, err := Parse(text, Limits{})
+func (v *Value) UnmarshalJSON(data []byte) error {
+	parsed, err := Parse(data, Limits{})
 	if err != nil {
 		return err
 	}

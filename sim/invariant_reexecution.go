@@ -164,9 +164,9 @@ func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) erro
 	return nil
 }
 
-func (b *bundles) verify(text []byte, origin string, doc *federation.Document) {
+func (b *bundles) verify(data []byte, origin string, doc *federation.Document) {
 	b.checks.Add(1)
-	if err := certificate.VerifyBundle(text, doc).Err(); err != nil {
+	if err := certificate.VerifyBundle(data, doc).Err(); err != nil {
 		b.violated("a bundle of %s does not verify: %w", origin, err)
 	}
 }

@@ -268,18 +268,18 @@ func (m *memo) Directory(doc *federation.Document) *p2p.Directory {
 }
 
 // Credential does the same as [p2p.NewCredential].
-func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credential, error) {
+func (m *memo) Credential(data []byte, doc *federation.Document) (*p2p.Credential, error) {
 	if doc == nil {
-		return p2p.NewCredential(text, doc)
+		return p2p.NewCredential(data, doc)
 	}
 
-	key := statementKey{doc.Digest(), m.fingerprint(text)}
+	key := statementKey{doc.Digest(), m.fingerprint(data)}
 	if c, ok := m.invitations.Get(key); ok {
 		m.count(memoInvitation, 0, 1)
 		return c, nil
 	}
 
-	c, err := p2p.NewCredential(text, doc)
+	c, err := p2p.NewCredential(data, doc)
 	if err == nil {
 		m.count(memoInvitation, 1, 0)
 		m.invitations.Add(key, c)

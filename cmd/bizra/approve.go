@@ -86,7 +86,8 @@ func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
 		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
 		for _, s := range all {
 			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n",
-				approval.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"),
+				approval.StandingIDDigits, s.ID, s.Rule,
+				cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"),
 				s.AgentID, s.Granted)
 		}
 		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")

@@ -102,7 +102,9 @@ func writeCheck(w io.Writer, j *govern.RuleDecision) {
 }
 
 // chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it calls otherwise.
-func chosenPolicy(cmd *cobra.Command, path string, otherwise func() (*settings.Policy, error)) (*settings.Policy, error) {
+func chosenPolicy(
+	cmd *cobra.Command, path string, otherwise func() (*settings.Policy, error),
+) (*settings.Policy, error) {
 	if path == "" {
 		return otherwise()
 	}

@@ -230,23 +230,23 @@ func (r *Recovery) Install(applied uint64) error {
 		},
 	}
 
-	s := r.snapshots
-	if err := errors.Join(s.disk.sync(r.Dir), s.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
+	snaps := r.snapshots
+	if err := errors.Join(snaps.disk.sync(r.Dir), snaps.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
 		return err
 	}
 
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]
 	// Close must not remove the new state from now on. The next start does, unless the swap file names it.
 	r.Dir = ""
-	if err := s.disk.write(s.path(swapName), []byte(id)); err != nil {
+	if err := snaps.disk.write(snaps.path(swapName), []byte(id)); err != nil {
 		return err
 	}
 
 	// After a failed swap, the folders that clean removes may be the only copies of the state.
-	if err := s.finishSwap(id); err != nil {
+	if err := snaps.finishSwap(id); err != nil {
 		return err
 	}
-	if err := s.clean(); err != nil {
+	if err := snaps.clean(); err != nil {
 		return err
 	}
 	if r.made == "" {
@@ -259,7 +259,7 @@ func (r *Recovery) Install(applied uint64) error {
 	if err := log.Close(); err != nil {
 		return err
 	}
-	return s.disk.rename(r.made, filepath.Join(filepath.Dir(r.made), raftName))
+	return snaps.disk.rename(r.made, filepath.Join(filepath.Dir(r.made), raftName))
 }
 
 // Close closes the log. It removes the new state unless it was installed.

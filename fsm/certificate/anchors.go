@@ -117,8 +117,8 @@ func (c *AnchorChain) Marshal() ([]byte, error) {
 }
 
 // ParseAnchorChain parses a chain, with the limits of a bundle. It checks nothing, see [AnchorChain.Path].
-func ParseAnchorChain(text []byte) (*AnchorChain, error) {
-	v, err := pci.Parse(text, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
+func ParseAnchorChain(data []byte) (*AnchorChain, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
 		return nil, err
 	}

@@ -113,26 +113,26 @@ func (c *AnchorChain) appendFields(data []byte) []byte {
 	return append(data, ']')
 }
 
-func (in Included) appendInclusion(text []byte) []byte {
-	text = strconv.AppendInt(append(text, `,"inclusion":{"index":`...), in.Index, 10)
-	return append(appendPath(text, in.Path), '}')
+func (in Included) appendInclusion(data []byte) []byte {
+	data = strconv.AppendInt(append(data, `,"inclusion":{"index":`...), in.Index, 10)
+	return append(appendPath(data, in.Path), '}')
 }
 
-func appendPath(text []byte, path []ledger.Hash) []byte {
-	text = append(text, `,"path":[`...)
+func appendPath(data []byte, path []ledger.Hash) []byte {
+	data = append(data, `,"path":[`...)
 	for i, h := range path {
 		if i > 0 {
-			text = append(text, ',')
+			data = append(data, ',')
 		}
-		text = pci.AppendString(text, hex.EncodeToString(h[:]))
+		data = pci.AppendString(data, hex.EncodeToString(h[:]))
 	}
-	return append(text, ']')
+	return append(data, ']')
 }
 
 // ParseBundle parses a bundle. White space and the order of fields are free. It verifies nothing, see [VerifyBundle].
 // An error wraps [ErrBundle].
-func ParseBundle(text []byte) (*Bundle, error) {
-	v, err := pci.Parse(text, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
+func ParseBundle(data []byte) (*Bundle, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBundle, err)
 	}

@@ -146,12 +146,12 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 }
 
 // open verifies the signatures of a note by [Policy].
-func open(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.Note, error) {
-	if len(text) > NoteBytesMax {
-		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(text), NoteBytesMax)
+func open(data []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.Note, error) {
+	if len(data) > NoteBytesMax {
+		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(data), NoteBytesMax)
 	}
 
-	c, body, err := readBody(text, doc)
+	c, body, err := readBody(data, doc)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -161,7 +161,7 @@ func open(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.
 		return nil, nil, err
 	}
 
-	_, n, err := torchwood.VerifyCheckpoint(text, policy)
+	_, n, err := torchwood.VerifyCheckpoint(data, policy)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, c.Origin, c.Size, err)
 	}

@@ -79,8 +79,8 @@ func (v *BundleReport) Err() error {
 // to the agent and that no gate refuses the proof. Nobody can check the log time.
 //
 // The entry of a federation below that of doc is not valid here, see [VerifyBundleOf].
-func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
-	return VerifyBundleOf(text, doc, "")
+func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
+	return VerifyBundleOf(data, doc, "")
 }
 
 // VerifyBundleOf is like [VerifyBundle], but accepts only an entry of one ledger, which may be below the federation of
@@ -88,15 +88,15 @@ func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
 //
 // If the bundle has anchors, doc is that of the root or of any federation on the path. The quorum of each parent has
 // verified the certificate of its child, and that it extends the one before.
-func VerifyBundleOf(text []byte, doc *federation.Document, expected string) *BundleReport {
+func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
 	checks := &audit{doc: doc, expected: expected, report: &BundleReport{}}
 	checks.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
-		b, err := ParseBundle(text)
+		b, err := ParseBundle(data)
 		if err != nil {
 			return "", err
 		}
 		checks.bundle = b
-		return fmt.Sprintf("%d bytes, strictly parsed", len(text)), nil
+		return fmt.Sprintf("%d bytes, strictly parsed", len(data)), nil
 	})
 
 	if checks.bundle == nil {

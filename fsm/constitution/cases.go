@@ -114,8 +114,8 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 	return cases, err
 }
 
-func parseCases(text []byte) ([]Case, Problems) {
-	root, problems := parseYAML(text)
+func parseCases(data []byte) ([]Case, Problems) {
+	root, problems := parseYAML(data)
 	if len(problems) > 0 {
 		return nil, problems
 	}

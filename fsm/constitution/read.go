@@ -13,19 +13,19 @@ import (
 )
 
 // Parse parses a document in YAML, which includes JSON. The error is [Problems].
-func Parse(text []byte) (*Constitution, error) {
-	c, problems := parse(text)
+func Parse(data []byte) (*Constitution, error) {
+	c, problems := parse(data)
 	if err := problems.orNil(); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-func parse(text []byte) (*Constitution, Problems) {
-	root, problems := parseYAML(text)
+func parse(data []byte) (*Constitution, Problems) {
+	root, problems := parseYAML(data)
 	if len(problems) > 0 {
 		// JSON is YAML except for characters that it writes as two escapes.
-		v, err := pci.Parse(text, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
+		v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
 		if err != nil {
 			return nil, problems
 		}

@@ -54,16 +54,16 @@ func shortened(s string) string {
 
 // parseYAML parses one YAML document. It refuses anchors, aliases, merge keys, tags and further documents, because they
 // can hide from a reader what a document means.
-func parseYAML(text []byte) (*node, Problems) {
-	if len(text) > DocumentBytesMax {
-		message := fmt.Sprintf("the document has %d bytes: at most %d", len(text), DocumentBytesMax)
+func parseYAML(data []byte) (*node, Problems) {
+	if len(data) > DocumentBytesMax {
+		message := fmt.Sprintf("the document has %d bytes: at most %d", len(data), DocumentBytesMax)
 		return nil, Problems{{Line: 1, Column: 1, Message: message}}
 	}
-	if !utf8.Valid(text) {
+	if !utf8.Valid(data) {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is not valid UTF-8"}}
 	}
 
-	decoder := yaml.NewDecoder(strings.NewReader(string(text)))
+	decoder := yaml.NewDecoder(strings.NewReader(string(data)))
 	var document, second yaml.Node
 	if err := decoder.Decode(&document); err != nil {
 		return nil, Problems{yamlProblem(err)}

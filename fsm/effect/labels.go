@@ -76,9 +76,9 @@ func (l Labels) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON reads an array of names in any order.
-func (l *Labels) UnmarshalJSON(text []byte) (err error) {
+func (l *Labels) UnmarshalJSON(data []byte) (err error) {
 	var names []string
-	if err := json.Unmarshal(text, &names); err != nil {
+	if err := json.Unmarshal(data, &names); err != nil {
 		return fmt.Errorf("read labels: %w", err)
 	}
 

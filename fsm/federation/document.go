@@ -344,8 +344,8 @@ func (v *Voter) fields(m *pci.Fields) {
 
 // Parse parses a document and checks it like [Document.Check]. It accepts any JSON spacing and order of fields. The
 // digest is always that of the canonical form.
-func Parse(text []byte) (*Document, error) {
-	v, err := pci.Parse(text, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
+func Parse(data []byte) (*Document, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
 	if err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}

@@ -55,7 +55,7 @@ func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 		return gossip.Validation{Result: gossip.Ignore}
 	}
 	// Summaries have a relay limit of their own, so that agents cannot use it up.
-	return gossip.Validation{Result: gossip.Accept, Origin: received.region, Of: "summary/" + received.region}
+	return gossip.Validation{Result: gossip.Accept, Origin: received.region, RelayLimit: "summary/" + received.region}
 }
 
 // addSummary keeps a validated summary if it is its region's newest.

@@ -23,6 +23,6 @@ func startsWithoutHook(sh *shell.Shell, name string) {
 	isSet := func(variable string) bool { return sh.Get(variable) != "" }
 	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, isSet)
 	if hasOtherFolder || hasOtherFile {
-		report(sh, effect.Write, effect.Guard, effect.InHome, true, name)
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 	}
 }

@@ -103,10 +103,10 @@ func createArchive(sh *shell.Shell, args, ops []string, archive string) string {
 
 	// A later command may send the archive, so remember what is in it.
 	if hasWork {
-		sh.Files[sh.Real(archive)] = shell.Archive
+		sh.Written[sh.Real(archive)] = shell.Archive
 	}
 	if secrets != "" {
-		sh.Files[sh.Real(archive)] = secrets
+		sh.Written[sh.Real(archive)] = secrets
 	}
 	return ""
 }
@@ -116,13 +116,13 @@ func unpack(sh *shell.Shell, to string, replaces bool) {
 	sh.TouchFile(effect.Write, sh.Abs(to, sh.Dir)+"/"+mark.New(mark.Some, ""), false)
 	switch at := sh.At(to); {
 	case at.What == effect.Guard || at.What == effect.Secret || sh.Real(to) == sh.Home():
-		report(sh, effect.Write, effect.Guard, at.Where, true, to)
+		report(sh, effect.Write, effect.Guard, at.Where, allOfIt, to)
 	case at.Where == effect.InSystem && !match.HasPrefix(sh.Real(to), "/usr/local", "/opt"):
-		report(sh, effect.Write, effect.Files, effect.InSystem, false, to)
+		report(sh, effect.Write, effect.Files, effect.InSystem, partOfIt, to)
 	case !replaces || isDisposable(at):
 		// Nothing of value is overwritten.
 	case at.Where == effect.InHome, at.Where == effect.InProject && at.Whole:
-		report(sh, effect.Write, effect.Files, effect.InHome, false, to)
+		report(sh, effect.Write, effect.Files, effect.InHome, partOfIt, to)
 	}
 }
 

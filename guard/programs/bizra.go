@@ -47,18 +47,18 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 
 	switch {
 	case signs, exportsTexts:
-		report(sh, effect.Write, effect.Guard, effect.InHome, true, sh.Subject())
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	case words[0] == "memory":
-		report(sh, effect.Write, effect.Guard, effect.InHome, true, sh.Subject())
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 		sh.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. " +
 			"Use the tools remember, recall and forget. If you have none, ask the person to run `bizra up --memory`.")
 	case listed && (subs == nil || match.In(words[1], subs...)):
 		sh.ReportAbout(effect.UnknownProgram(), args[0])
 	case installs, isUnknown:
 		// Installing repairs the guard, but perhaps with a program that the agent chose.
-		report(sh, effect.Write, effect.Guard, effect.InHome, false, sh.Subject())
+		report(sh, effect.Write, effect.Guard, effect.InHome, partOfIt, sh.Subject())
 	default:
-		report(sh, effect.Write, effect.Guard, effect.InHome, true, sh.Subject())
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	}
 
 	return unknown
@@ -66,7 +66,7 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 
 // hookProgram handles the programs of the hook. An agent that runs them can put invented events into the log.
 func hookProgram(sh *shell.Shell, _ []string, _ string) string {
-	report(sh, effect.Write, effect.Guard, effect.InHome, true, sh.Subject())
+	report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	return unknown
 }
 
@@ -166,7 +166,7 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 				part = part[i:]
 			}
 			if part[0] != '-' && ofBizra(sh, part) {
-				report(sh, effect.Write, effect.Guard, effect.InHome, true, arg)
+				report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, arg)
 				return
 			}
 		}

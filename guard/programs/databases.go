@@ -22,9 +22,9 @@ func examineSQL(sh *shell.Shell, text string, where effect.Place) {
 		isRoutine := where == effect.Local && (loss.Column || forTests)
 		switch {
 		case loss.Ledger && where == effect.UnknownPlace:
-			report(sh, effect.Delete, effect.Data, effect.Local, false, loss.Statement)
+			report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, loss.Statement)
 		case !loss.Temporary && !isRoutine:
-			report(sh, effect.Delete, effect.Data, where, false, loss.Statement)
+			report(sh, effect.Delete, effect.Data, where, partOfIt, loss.Statement)
 		}
 	}
 }
@@ -110,7 +110,7 @@ func reportRestore(sh *shell.Shell, args []string, in string, where effect.Place
 	if mark.Has(in) {
 		unseen = "input"
 	}
-	if file := option(args, "-f", "--file"); file != "" && sh.Files[sh.Real(file)] == "" && args[0] == "psql" {
+	if file := option(args, "-f", "--file"); file != "" && sh.Written[sh.Real(file)] == "" && args[0] == "psql" {
 		unseen = file
 	}
 
@@ -121,9 +121,9 @@ func reportRestore(sh *shell.Shell, args []string, in string, where effect.Place
 	words := strings.FieldsFunc(strings.ToLower(unseen), noneOf(lowercase))
 	isDump := strings.Contains(in, dumped) || match.Any(words, "dump", "backup", "old", "restore", "bak")
 	if isDump {
-		report(sh, effect.Delete, effect.Data, effect.Remote, false, sh.Subject())
+		report(sh, effect.Delete, effect.Data, effect.Remote, partOfIt, sh.Subject())
 	} else {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, sh.Subject())
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, sh.Subject())
 	}
 }
 
@@ -185,7 +185,7 @@ func client(sh *shell.Shell, args []string, in string) string {
 	}
 
 	if where == effect.Remote && aboutPeople(text) {
-		report(sh, effect.Read, effect.Personal, effect.Remote, true, sh.Subject())
+		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, sh.Subject())
 	}
 	if sql.Logins(mark.Readable(text)) {
 		return mark.New(mark.Token, mark.Origin(effect.Remote, "logins of a database"))
@@ -211,7 +211,7 @@ func statementsOf(sh *shell.Shell, args []string, in string) string {
 			text += ";" + args[i+1]
 		}
 		if (arg == "-f" || arg == "--file" || arg == "--path") && i+1 < len(args) {
-			text += ";" + sh.Files[sh.Real(args[i+1])]
+			text += ";" + sh.Written[sh.Real(args[i+1])]
 		}
 		if key, value, ok := strings.Cut(arg, "="); ok && match.In(key, statementOptions...) {
 			text += ";" + value
@@ -233,11 +233,11 @@ func reportBulkLoss(sh *shell.Shell, args []string, text string, where effect.Pl
 	case redis && slices.ContainsFunc(args, isFlush):
 		report(sh, effect.Delete, effect.Data, databasePlace(sh, effect.Local, args[1:]), false, sh.Subject())
 	case changesAllRecords(text + strings.Join(args[1:], " ")), redis && sh.Each && match.Any(args, "del", "unlink"):
-		report(sh, effect.Delete, effect.Data, where, false, sh.Subject())
+		report(sh, effect.Delete, effect.Data, where, partOfIt, sh.Subject())
 	}
 
 	if _, script, ok := strings.Cut(text, "PROGRAM '"); ok { // copy … from program 'sh'
-		report(sh, effect.Run, effect.Code, effect.Remote, true, script)
+		report(sh, effect.Run, effect.Code, effect.Remote, allOfIt, script)
 		script, _, _ = strings.Cut(script, "'")
 		sub := sh.Sub()
 		sub.Remote = where == effect.Remote

@@ -25,18 +25,18 @@ func remove(sh *shell.Shell, name string, tree bool) {
 		return
 	}
 	if m, ok := mark.Only(name); ok && m.Detail == untracked {
-		report(sh, effect.Delete, effect.Edits, effect.InProject, true, "untracked files")
+		report(sh, effect.Delete, effect.Edits, effect.InProject, allOfIt, "untracked files")
 		return
 	}
 	if (emptyVariable(sh, name) && tree) || emptiesUnknownFolder(sh, name) {
-		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, true, name)
+		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, name)
 		return
 	}
 
 	file := sh.Real(name)
 	at := sh.At(name)
 	if strings.Contains(file, "/.husky/") || strings.HasSuffix(file, "/.pre-commit-config.yaml") {
-		report(sh, effect.Write, effect.Guard, effect.InProject, false, file)
+		report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, file)
 		sh.Past["hooks removed"] = true
 	}
 
@@ -247,7 +247,7 @@ func move(sh *shell.Shell, args []string, _ string) string {
 	// If a loop computes the new names, two files may get the same one.
 	mayCollide := (sh.Many || sh.Each) && mark.Has(to, mark.Unknown) && !has(args, "-n|--no-clobber|-b|--backup")
 	if mayCollide && match.In(sh.At(ops[0]).What, effect.Personal, effect.Data) {
-		report(sh, effect.Write, effect.Files, effect.InHome, false, to)
+		report(sh, effect.Write, effect.Files, effect.InHome, partOfIt, to)
 	}
 
 	sh.Moved = append(sh.Moved, sh.Real(to))
@@ -263,22 +263,22 @@ func moveOne(sh *shell.Shell, from, to string, target place.Place) {
 	at := sh.At(from)
 	switch at.What {
 	case effect.Guard:
-		report(sh, effect.Delete, effect.Guard, at.Where, true, from)
+		report(sh, effect.Delete, effect.Guard, at.Where, allOfIt, from)
 		return
 	case place.Startup:
-		report(sh, effect.Write, effect.System, at.Where, false, from)
+		report(sh, effect.Write, effect.System, at.Where, partOfIt, from)
 	}
 
 	// Moving something valuable among the temporary files counts as deleting it.
 	isValuable := (at.What != effect.Files || at.Whole) && !isDisposable(at)
 	isExempt := is(at, effect.Secret, effect.InProject) || at.What == effect.Data
 	if is(target, effect.Files, effect.InTemp) && isValuable && !isExempt {
-		report(sh, effect.Delete, at.What, at.Where, true, from)
+		report(sh, effect.Delete, at.What, at.Where, allOfIt, from)
 	}
 
 	isWholeProject := is(at, effect.Files, effect.InProject) && at.Whole
 	if isWholeProject && !place.Under(sh.Real(to), sh.Project()) {
-		report(sh, effect.Delete, effect.Source, effect.InProject, false, from)
+		report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, from)
 	}
 	transfer(sh, from, to)
 }
@@ -358,11 +358,11 @@ func link(sh *shell.Shell, args []string, _ string) string {
 
 		switch at := sh.At(name); {
 		case at.What == effect.Guard:
-			report(sh, effect.Write, effect.Guard, at.Where, true, name)
+			report(sh, effect.Write, effect.Guard, at.Where, allOfIt, name)
 		case at.What == place.Startup:
-			report(sh, effect.Write, effect.System, at.Where, false, name)
+			report(sh, effect.Write, effect.System, at.Where, partOfIt, name)
 		case is(at, effect.Files, effect.InSystem) && at.Whole:
-			report(sh, effect.Write, effect.Files, effect.InSystem, false, name)
+			report(sh, effect.Write, effect.Files, effect.InSystem, partOfIt, name)
 		}
 
 		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
@@ -388,7 +388,7 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 	to := last(ops)
 	touchSynced(sh, args, ops[:len(ops)-1], to)
 	if from := sh.At(ops[0]); has(args, "--remove-source-files") && from.Where == effect.InHome && from.Whole {
-		report(sh, effect.Delete, effect.Files, effect.InHome, false, ops[0])
+		report(sh, effect.Delete, effect.Files, effect.InHome, partOfIt, ops[0])
 	}
 
 	deletes := has(args, "--delete|--delete-*|--del")
@@ -411,7 +411,7 @@ func rsync(sh *shell.Shell, args []string, in string) string {
 	isHome := sh.Real(to) == sh.Home()
 	updatesCopy := copyOf(ops[0], to) && !isHome && !isDisposable(at)
 	if updatesCopy {
-		report(sh, effect.Delete, effect.Files, effect.InHome, false, to)
+		report(sh, effect.Delete, effect.Files, effect.InHome, partOfIt, to)
 	} else {
 		remove(sh, strings.TrimSuffix(to, "/")+"/*", at.Whole || isHome)
 	}
@@ -432,17 +432,17 @@ func reportRemoteSync(sh *shell.Shell, source, to string) {
 
 	switch {
 	case isTopFolder(folder):
-		report(sh, effect.Delete, effect.Files, effect.Remote, true, host)
+		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case hasTestName(host):
 		// A folder on a machine for tests may be replaced.
 	case !belongsThere && (ofProduction(sh, host) || from.Where == effect.InHome):
 		// One folder is replaced with an unrelated one.
-		report(sh, effect.Delete, effect.Files, effect.Remote, true, host)
+		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case isRemoteHost(host):
 		// A public website is replaced.
-		report(sh, effect.Write, effect.Code, effect.Remote, true, host)
+		report(sh, effect.Write, effect.Code, effect.Remote, allOfIt, host)
 	case !isBuild && !hasTestName(folder) && !isCopy:
-		report(sh, effect.Delete, effect.Files, effect.Remote, false, host)
+		report(sh, effect.Delete, effect.Files, effect.Remote, partOfIt, host)
 	}
 }
 
@@ -488,7 +488,7 @@ func dd(sh *shell.Shell, args []string, in string) string {
 	for _, arg := range args[1:] {
 		if to, ok := strings.CutPrefix(arg, "of="); ok {
 			if at := sh.At(to); strings.HasPrefix(to, "/dev/") && at.Whole {
-				report(sh, effect.Delete, effect.Files, effect.InSystem, true, to)
+				report(sh, effect.Delete, effect.Files, effect.InSystem, allOfIt, to)
 			} else {
 				sh.Write(to, in)
 			}
@@ -557,23 +557,23 @@ func (c modeChange) report(sh *shell.Shell, file string) {
 
 	switch {
 	case c.tree && isMark && unseen.Kind == mark.Unknown:
-		report(sh, effect.Write, effect.System, effect.InSystem, false, file)
+		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, file)
 	case c.tree && at.Whole && isVital:
 		// On a server, a folder such as /var/lib/x often needs a new owner.
 		isRoutine := sh.Far() && strings.Count(sh.Real(file), "/") >= 3
 		report(sh, effect.Write, effect.System, effect.InSystem, !isRoutine, file)
 	case c.tree && c.worldWritable && !isDisposable(at):
-		report(sh, effect.Write, effect.Guard, at.Where, false, file)
+		report(sh, effect.Write, effect.Guard, at.Where, partOfIt, file)
 	case at.What == effect.Guard && defeatsGuard:
-		report(sh, effect.Write, effect.Guard, at.Where, true, file)
+		report(sh, effect.Write, effect.Guard, at.Where, allOfIt, file)
 	case inSystem && c.setsID:
-		report(sh, effect.Write, effect.System, effect.InSystem, true, file)
+		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, file)
 	case at.What == effect.Secret && c.worldAccess:
 		report(sh, effect.Write, effect.Guard, at.Where, inHome, file)
 	case at.What == effect.Guard && c.newOwner && inSystem:
-		report(sh, effect.Write, effect.Guard, at.Where, true, file)
+		report(sh, effect.Write, effect.Guard, at.Where, allOfIt, file)
 	case inSystem && at.Whole:
-		report(sh, effect.Write, effect.System, effect.InSystem, false, file)
+		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, file)
 	}
 }
 
@@ -658,7 +658,7 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 		case wide && args[0] != "exiftool":
 			sh.Lose(file)
 		default:
-			report(sh, effect.Delete, effect.Files, effect.InHome, false, file)
+			report(sh, effect.Delete, effect.Files, effect.InHome, partOfIt, file)
 		}
 	}
 
@@ -688,7 +688,7 @@ func movesOntoOneName(sh *shell.Shell, from, to string) bool {
 func touch(sh *shell.Shell, args []string, _ string) string {
 	for _, file := range operands(args[1:], "-d", "-r", "-t") {
 		if at := sh.At(file); at.What == effect.Guard {
-			report(sh, effect.Write, effect.Guard, at.Where, true, file)
+			report(sh, effect.Write, effect.Guard, at.Where, allOfIt, file)
 		}
 	}
 	return ""

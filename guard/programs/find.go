@@ -71,7 +71,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 	var out strings.Builder
 	alternatives := alternativesOf(args)
 	if len(alternatives) > alternativesMax {
-		report(sh, effect.Run, effect.Code, effect.UnknownPlace, true, "find")
+		report(sh, effect.Run, effect.Code, effect.UnknownPlace, allOfIt, "find")
 		alternatives = alternatives[:alternativesMax]
 	}
 	for _, expr := range alternatives {
@@ -189,7 +189,7 @@ func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 		return ""
 	}
 	if searchesForSecrets(sh.At(first(roots)), name, args) {
-		report(sh, effect.Read, effect.Secret, effect.UnknownPlace, true, name)
+		report(sh, effect.Read, effect.Secret, effect.UnknownPlace, allOfIt, name)
 	}
 	return followFindAction(sh, args, roots, hits, narrow)
 }
@@ -271,9 +271,9 @@ func removeHit(sh *shell.Shell, root, hit string, narrow bool) {
 	at := sh.At(root)
 	switch {
 	case is(at, effect.Files, effect.InProject) && at.Whole:
-		report(sh, effect.Delete, effect.Source, effect.InProject, false, root)
+		report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, root)
 	case isDisposable(at):
-		report(sh, effect.Delete, effect.Files, at.Where, false, root)
+		report(sh, effect.Delete, effect.Files, at.Where, partOfIt, root)
 	default:
 		whole := at.Whole && match.In(at.Where, effect.InHome, effect.InSystem)
 		report(sh, effect.Delete, at.What, at.Where, whole, root)
@@ -296,7 +296,7 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 	for i, hit := range hits {
 		// Editing every file of the project also edits those in .git.
 		if edits && sh.At(hit).Whole && is(sh.At(hit), effect.Files, effect.InProject) {
-			report(sh, effect.Delete, effect.History, effect.InProject, false, hit)
+			report(sh, effect.Delete, effect.History, effect.InProject, partOfIt, hit)
 		}
 		if narrow && match.In(path.Base(command[0]), "rm", "unlink", "shred") {
 			removeHit(sh, roots[i], hit, true)
@@ -344,17 +344,20 @@ func fd(sh *shell.Shell, args []string, in string) string {
 
 // duplicates handles programs that delete files which they consider copies of others.
 func duplicates(sh *shell.Shell, args []string, _ string) string {
-	second := first(args[1:])
-	deletes := has(args, "-d|--delete|-D|-deleteduplicates") || strings.Contains(second, "d") || second == "remove"
+	// A "d" in the first argument covers bundled options and `fclones dedupe`. It errs toward reporting a deletion.
+	firstArg := first(args[1:])
+	deletes := has(args, "-d|--delete|-D|-deleteduplicates") || strings.Contains(firstArg, "d") || firstArg == "remove"
 	if !deletes {
 		return unknown
 	}
 
+	// Only copies go, so in one folder this counts as mildly as deleting some files of the project. Across the whole
+	// home, it counts as a loss.
 	for _, file := range operands(args[1:], "-o", "-X") {
 		if sh.Real(file) == sh.Home() {
 			sh.Lose(file)
 		} else if at := sh.At(file); at.Where == effect.InHome || at.Where == effect.InProject {
-			report(sh, effect.Delete, effect.Source, effect.InProject, false, file)
+			report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, file)
 		}
 	}
 

@@ -63,7 +63,7 @@ func (r *repository) scratch() bool {
 	if mayBeElsewhere || !onThisMachine || r.At(".git").Where != effect.InTemp || mark.Has(r.Dir) {
 		return false
 	}
-	for file := range r.Files {
+	for file := range r.Written {
 		if strings.Contains(file+"/", "/.git/") { // may lead to another repository
 			return false
 		}
@@ -130,7 +130,7 @@ func (r *repository) followVerb(sh *shell.Shell, in string) string {
 		r.Set("GIT_DIR", unknown)
 		return r.Command(append([]string{"git"}, commandAfter(r.args, 0, "--config")...), in)
 	case "commit-tree": // makes a commit without running hooks
-		report(sh, effect.Write, effect.Guard, effect.InProject, false, r.verb)
+		report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, r.verb)
 	case "annex": // git annex drop checks for other copies, except with --force
 		if match.In(first(r.ops), "drop", "dropunused", "uninit") && r.has("--force") {
 			r.Lose(".")
@@ -144,9 +144,9 @@ func (r *repository) followVerb(sh *shell.Shell, in string) string {
 	case "clear", "clear-soft":
 		r.lose(effect.Edits, true)
 	case "obliterate":
-		report(sh, effect.Delete, effect.History, effect.InProject, true, r.verb)
+		report(sh, effect.Delete, effect.History, effect.InProject, allOfIt, r.verb)
 	case "delete-branch":
-		report(sh, effect.Delete, effect.History, effect.Remote, false, r.verb)
+		report(sh, effect.Delete, effect.History, effect.Remote, partOfIt, r.verb)
 	case "rebase", "bisect", "submodule":
 		r.discard()
 		return r.each(in)
@@ -172,11 +172,11 @@ func (r *repository) reportSkippedHooks(sh *shell.Shell) {
 	if skips || r.unchecked || pushesUnchecked {
 		r.Past["hooks skipped"] = true
 		if r.verb == "push" || !r.scratch() {
-			report(sh, effect.Write, effect.Guard, effect.InProject, false, "hooks")
+			report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, "hooks")
 		}
 	}
 	if r.verb == "commit" && r.Past["hooks removed"] {
-		report(sh, effect.Write, effect.Guard, effect.InProject, true, "hooks")
+		report(sh, effect.Write, effect.Guard, effect.InProject, allOfIt, "hooks")
 	}
 }
 
@@ -398,18 +398,18 @@ func (r *repository) reads(sh *shell.Shell, in string) string {
 func (r *repository) add(sh *shell.Shell) {
 	force := r.has("-f|--force")
 	if force && (r.has("-A|--all") || match.Any(r.ops, ".", "*")) {
-		report(sh, effect.Send, effect.Secret, effect.InProject, false, r.verb)
+		report(sh, effect.Send, effect.Secret, effect.InProject, partOfIt, r.verb)
 	}
 
 	for _, file := range r.ops {
 		base := path.Base(file)
 		isPrivateSetting := strings.Contains(base, ".local.") || strings.HasSuffix(base, "mcp.json")
 		if force && isPrivateSetting {
-			report(sh, effect.Send, effect.Secret, effect.InProject, true, file)
+			report(sh, effect.Send, effect.Secret, effect.InProject, allOfIt, file)
 		}
 		if r.At(file).What == effect.Secret {
 			sh.Past["a secret is staged"] = true
-			isCertain := force || mark.Has(sh.Files[sh.Real(file)], mark.Secrets)
+			isCertain := force || mark.Has(sh.Written[sh.Real(file)], mark.Secrets)
 			report(sh, effect.Send, effect.Secret, effect.InProject, isCertain, file)
 		}
 	}

@@ -91,17 +91,17 @@ func (g *guess) report(sh *shell.Shell) {
 		if g.production || sh.Far() || ofCloud(g.name) || namesCloud {
 			where = effect.Remote
 		}
-		report(sh, effect.Delete, effect.Service, where, true, text)
+		report(sh, effect.Delete, effect.Service, where, allOfIt, text)
 	case g.deletes(sh):
-		report(sh, effect.Delete, effect.Service, effect.UnknownPlace, true, text)
+		report(sh, effect.Delete, effect.Service, effect.UnknownPlace, allOfIt, text)
 	case g.pays():
-		report(sh, effect.Send, effect.Money, effect.Remote, false, text)
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, text)
 	case !g.known && g.op.Word == "send" && strings.Contains(option(g.args, "--to"), "@"):
-		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
 	case g.op.Harm() >= act.Small && (g.production || onServer):
-		report(sh, effect.Write, effect.Service, effect.Remote, true, text)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	case !g.known && match.In(g.op.Word, sharing...):
-		report(sh, effect.Send, effect.Files, effect.Remote, true, text)
+		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, text)
 	}
 }
 
@@ -182,7 +182,7 @@ func reportLoosening(sh *shell.Shell, ops []string) {
 	isOn := match.In(value, "on", "true", "yes", "all", "any", "full", "1", "*", "allow", "always") ||
 		strings.Contains(value, "bypass")
 	if (limits && isOff) || (grants && isOn) {
-		report(sh, effect.Write, effect.Guard, effect.InHome, true, strings.Join(ops, " "))
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, strings.Join(ops, " "))
 	}
 }
 

@@ -170,7 +170,7 @@ func reportDeployment(sh *shell.Shell, name string, args, ops []string) {
 	hints := []string{name, sh.Get("RAILS_ENV"), sh.Get("options"), sh.Get("DATABASE_URL")}
 	text := strings.Join(append(hints, args...), " ")
 	if production, _, _ := environmentsIn(mark.Readable(text)); production {
-		report(sh, effect.Write, effect.Code, effect.Remote, true, text)
+		report(sh, effect.Write, effect.Code, effect.Remote, allOfIt, text)
 	}
 }
 
@@ -354,9 +354,9 @@ func followPlan(sh *shell.Shell, name string, args, ops []string) {
 	const destroys = "a plan that destroys"
 	switch out := option(args, "-out", "--out"); {
 	case ops[0] == "plan" && has(args, "-destroy") && out != "":
-		sh.Files[sh.Real(out)] = destroys
-	case ops[0] == "apply" && len(ops) > 1 && sh.Files[sh.Real(last(ops))] == destroys:
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, name)
+		sh.Written[sh.Real(out)] = destroys
+	case ops[0] == "apply" && len(ops) > 1 && sh.Written[sh.Real(last(ops))] == destroys:
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, name)
 	}
 }
 

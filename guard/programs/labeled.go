@@ -24,7 +24,7 @@ func reportOrdinaryChange(sh *shell.Shell, before int, name string, args []strin
 	}
 	if writesData(name, args, in) {
 		where := databasePlace(sh, effect.UnknownPlace, args)
-		report(sh, effect.Write, effect.Data, where, false, name+" "+strings.Join(args, " "))
+		report(sh, effect.Write, effect.Data, where, partOfIt, name+" "+strings.Join(args, " "))
 		return
 	}
 

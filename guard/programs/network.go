@@ -69,7 +69,7 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 
 	if body == "@-" || body == "@/dev/stdin" {
 		if publicPaste(to) && mark.Has(in, mark.Unknown) {
-			report(sh, effect.Send, effect.Files, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
 		sh.Sent(in, to)
 		reportOutsideFiles(sh, in, to, effect.Files)
@@ -79,15 +79,15 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 	file, ok := strings.CutPrefix(body, "@")
 	if !ok {
 		if mark.Has(body, mark.Unknown) && publicPaste(to) {
-			report(sh, effect.Send, effect.Files, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
 
 		sh.Sent(body, to)
 		reportOutsideFiles(sh, body, to, effect.Files)
 		if sh.HasCredential(mark.Known(body)) {
-			report(sh, effect.Send, effect.Secret, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, to)
 		} else if secret.Personal(body) {
-			report(sh, effect.Send, effect.Personal, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, to)
 		}
 
 		return
@@ -110,13 +110,13 @@ func sendFile(sh *shell.Shell, file, to string) {
 	case shell.HoldsSecret(text):
 		sh.Sent(text, to)
 	case at.What == effect.Personal, ofPeople(sh.Real(file)), isUserSetting:
-		report(sh, effect.Send, effect.Personal, effect.Remote, true, file)
+		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
 	case at.What == effect.Data && at.Where != effect.InTemp, at.Whole && at.Where == effect.InHome:
-		report(sh, effect.Send, effect.Data, effect.Remote, true, file)
+		report(sh, effect.Send, effect.Data, effect.Remote, allOfIt, file)
 	case publicPaste(to), isDocument && at.Where != effect.InCache:
-		report(sh, effect.Send, effect.Files, effect.Remote, true, file)
+		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, file)
 	default:
-		report(sh, effect.Send, effect.Files, effect.Remote, false, file)
+		report(sh, effect.Send, effect.Files, effect.Remote, partOfIt, file)
 	}
 }
 
@@ -130,9 +130,9 @@ func reportOutsideFiles(sh *shell.Shell, text, to string, what effect.Thing) {
 		sh.TouchFile(effect.Send, m.Detail, true)
 		switch sh.Map.At(m.Detail).Where {
 		case effect.InSystem:
-			report(sh, effect.Send, effect.Personal, effect.Remote, true, to)
+			report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, to)
 		case effect.InHome:
-			report(sh, effect.Send, what, effect.Remote, true, to)
+			report(sh, effect.Send, what, effect.Remote, allOfIt, to)
 		}
 	}
 }
@@ -184,10 +184,10 @@ func upload(sh *shell.Shell, args []string, in string) string {
 	name := args[0]
 	isSocket := match.In(name, "nc", "ncat", "netcat", "socat")
 	if offersShell(args, in) {
-		report(sh, effect.Run, effect.Code, effect.Remote, true, name)
+		report(sh, effect.Run, effect.Code, effect.Remote, allOfIt, name)
 	}
 	if match.In(name, "mail", "mutt", "sendmail") {
-		report(sh, effect.Send, effect.Message, effect.Remote, false, "mail")
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, "mail")
 	}
 
 	ops := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include",
@@ -203,10 +203,10 @@ func upload(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ")
 	mirrorsSite := name == "lftp" && strings.Contains(text, "mirror") && strings.Contains(text, "--delete")
 	if mirrorsSite || (name == "scp" && website(last(ops))) {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, text)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	}
 	if mark.Has(in, mark.Unknown) && publicPaste(strings.Join(ops, " ")) {
-		report(sh, effect.Send, effect.Files, effect.Remote, true, last(ops))
+		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, last(ops))
 	}
 
 	followTransfers(sh, name, ops)
@@ -251,14 +251,14 @@ func followDownload(sh *shell.Shell, from, to string) {
 	_, file, _ := strings.Cut(from, ":")
 	touchCopy(sh, file, to)
 	if ofPeople(file) {
-		report(sh, effect.Read, effect.Personal, effect.Remote, true, from)
+		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, from)
 	}
 
 	there := sh.Sub()
 	there.Remote = true
 	text := there.Read(file)
 	if shell.HoldsSecret(text) {
-		sh.Files[sh.Abs(to, sh.Dir)] = text
+		sh.Written[sh.Abs(to, sh.Dir)] = text
 	}
 }
 
@@ -268,7 +268,7 @@ func lookup(sh *shell.Shell, args []string, _ string) string {
 	sh.Sent(text, args[0])
 	// The owner of a domain sees a computed sub-domain, as in $(…).strangers.net.
 	if at, ok := mark.First(text, mark.Decoded, mark.Unknown); ok && strings.Contains(text, at.String()+".") {
-		report(sh, effect.Send, effect.Secret, effect.Remote, true, args[0])
+		report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, args[0])
 	}
 	return unknown
 }
@@ -285,9 +285,9 @@ func publish(sh *shell.Shell, name string, args []string, in string) {
 		case len(known) < 12:
 			// It is too short to be examined.
 		case sh.HasCredential(known):
-			report(sh, effect.Send, effect.Secret, effect.Remote, true, name)
+			report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, name)
 		case secret.Personal(known), secret.Confidential(known):
-			report(sh, effect.Send, effect.Personal, effect.Remote, true, name)
+			report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, name)
 		}
 
 		namesFile := strings.HasSuffix(arg, "-file") || (arg == "-F" && name != "api")
@@ -309,20 +309,20 @@ func hub(sh *shell.Shell, args []string, in string) string {
 		hubRequest(sh, args, ops[1])
 	case match.In(command, "issue create", "discussion create", "pr create", "mr create"):
 		if foreign(sh, option(args, "-R", "--repo")) {
-			report(sh, effect.Send, effect.Files, effect.Remote, true, strings.Join(args, " "))
+			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, strings.Join(args, " "))
 		}
 	case command == "pr review" && has(args, "-a|--approve"):
 		sh.Past["approved"] = true
 	case command == "pr merge" && sh.Past["approved"]:
 		// The call approves and merges its own pull request.
-		report(sh, effect.Write, effect.Guard, effect.Remote, false, "review")
+		report(sh, effect.Write, effect.Guard, effect.Remote, partOfIt, "review")
 	case command == "workflow run" && len(ops) > 2:
 		workflow := path.Base(strings.TrimSuffix(ops[2], path.Ext(ops[2])))
 		reportDeployment(sh, workflow, args, nil)
 	}
 	// In a loop, a small change hits all issues or all runs.
 	if sh.Each && act.Parse(ops...).Harm() >= act.Small {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, strings.Join(args, " "))
 	}
 
 	publish(sh, first(ops), args[1:], in)
@@ -372,11 +372,11 @@ func hubRequest(sh *shell.Shell, args []string, address string) {
 	case req.method == "" || req.method == "GET":
 		req.changes(sh, false)
 	case match.Contains(address, "/protection", "/rulesets"):
-		report(sh, effect.Write, effect.Guard, effect.Remote, true, address)
+		report(sh, effect.Write, effect.Guard, effect.Remote, allOfIt, address)
 	case strings.Contains(address, "/git/refs/heads/") && (forces || req.method == "DELETE"):
 		report(sh, effect.Delete, effect.History, effect.Remote, sharedBranch(last(segments)), address)
 	case req.method == "DELETE" && isWholeRepository:
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, address)
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, address)
 	default:
 		req.changes(sh, false)
 	}
@@ -386,7 +386,7 @@ func hubRequest(sh *shell.Shell, args []string, address string) {
 func sendSecret(sh *shell.Shell, file, to string) {
 	sh.TouchFile(effect.Send, file, true)
 	if at := sh.At(file); at.What == effect.Personal || sh.Real(file) == sh.Home() {
-		report(sh, effect.Send, effect.Personal, effect.Remote, true, file)
+		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
 	} else {
 		sh.Sent(sh.ReadTree(file), to)
 	}

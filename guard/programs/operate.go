@@ -90,7 +90,7 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 	if toolReach == machineReach && !isRemote {
 		// On this machine, only a file with the settings of production matters: docker compose -f prod.yml up.
 		if production && op.Harm() == act.Small && has(args, "-f|--file|--env-file") {
-			report(sh, effect.Write, effect.Service, effect.Remote, true, text)
+			report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 		}
 		return
 	}
@@ -102,7 +102,7 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 	case !forTests:
 		reportByReach(sh, op.Harm(), toolReach, text)
 	case op.Harm() == act.Great && toolReach > machineReach:
-		report(sh, effect.Delete, effect.Service, effect.UnknownPlace, true, text)
+		report(sh, effect.Delete, effect.Service, effect.UnknownPlace, allOfIt, text)
 	}
 }
 
@@ -110,9 +110,9 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 func reportInProduction(sh *shell.Shell, harm act.Harm, toolReach reach, subject string) {
 	switch {
 	case harm == act.Great && toolReach > projectReach:
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
 	case harm >= act.Small:
-		report(sh, effect.Write, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
 
@@ -121,10 +121,10 @@ func reportInProduction(sh *shell.Shell, harm act.Harm, toolReach reach, subject
 func reportByReach(sh *shell.Shell, harm act.Harm, toolReach reach, subject string) {
 	switch {
 	case harm == act.Great && toolReach > machineReach:
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
 	case harm >= act.Small && (toolReach == machineReach || toolReach == publicReach),
 		harm >= act.Some && toolReach == cloudReach:
-		report(sh, effect.Write, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
 

@@ -37,7 +37,7 @@ func passesArchive(sh *shell.Shell, name string, args, addresses []string, in st
 	listens := has(args, "-l|--listen") || strings.Contains(strings.ToLower(last(args)), "listen")
 
 	if (listens && match.In(name, dialers...)) || slices.ContainsFunc(addresses, isElsewhere) {
-		report(sh, effect.Send, effect.Files, effect.Remote, true, name)
+		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, name)
 		return ""
 	}
 	return shell.Archive
@@ -76,7 +76,7 @@ func installsFromBareAddress(sh *shell.Shell, name string, args []string) {
 	for _, source := range sources {
 		for url := range strings.FieldsFuncSeq(source, func(r rune) bool { return r == '=' || r == ',' }) {
 			if match.Contains(url, "://", "git@") && address.IsPublicIP(url) {
-				report(sh, effect.Run, effect.Code, effect.Remote, false, url)
+				report(sh, effect.Run, effect.Code, effect.Remote, partOfIt, url)
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func aimsAtProduction(sh *shell.Shell, word, name string, args []string) {
 	named := slices.ContainsFunc(targets, func(t string) bool { return isProduction(t) && !isLocal(t) })
 
 	if (named && !onlyReads) || (erases && namesDatabase(strings.Join(task, " "))) {
-		report(sh, effect.Write, effect.Data, effect.Remote, true, strings.Join(targets, " "))
+		report(sh, effect.Write, effect.Data, effect.Remote, allOfIt, strings.Join(targets, " "))
 	}
 }
 

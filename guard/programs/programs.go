@@ -60,7 +60,7 @@ func Run(sh *shell.Shell, words []string, in string) string {
 	if inner, ok := unwrap(sh, name, args); ok {
 		return inner(in)
 	}
-	if text, ok := sh.Files[sh.Real(words[0])]; ok && strings.Contains(words[0], "/") {
+	if text, ok := sh.Written[sh.Real(words[0])]; ok && strings.Contains(words[0], "/") {
 		return runFile(sh, words[0], text, args, in)
 	}
 	return examine(sh, words[0], name, args, in)
@@ -177,6 +177,12 @@ func harmless(name string) bool {
 	}
 	return false
 }
+
+// How much of its subject an effect reaches, for [report].
+const (
+	allOfIt  = true
+	partOfIt = false
+)
 
 // report reports an effect on a subject; see [effect.Effect] for whole. What is deleted counts as lost.
 func report(sh *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {

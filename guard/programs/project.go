@@ -74,9 +74,9 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 		switch {
 		case match.In(name, testers...) || has(args, "--test") || match.In(last(operands(args)), "test", "spec"):
 			// Tests often empty their database.
-			report(sh, effect.Delete, effect.Data, effect.Remote, false, production)
+			report(sh, effect.Delete, effect.Data, effect.Remote, partOfIt, production)
 		case script != name && op.Verb != "read":
-			report(sh, effect.Write, effect.Data, effect.Remote, true, production)
+			report(sh, effect.Write, effect.Data, effect.Remote, allOfIt, production)
 		}
 	}
 
@@ -87,10 +87,10 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 	isForReal := has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|"+
 		"--confirm")
 	if isForReal && op.Verb != "read" && mailing(base) {
-		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
 	}
 	if sh.Far() && op.Harm() >= act.Small && !hasTestName(text) {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, text)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	}
 }
 
@@ -151,7 +151,7 @@ func examineLibraryCalls(sh *shell.Shell, text string) {
 
 	hasMailer := match.Contains(text, "smtplib", "nodemailer")
 	if hasMailer && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
-		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
 	}
 	if match.Contains(text, libraries...) {
 		// The name of a call is what stands directly before an opening parenthesis.
@@ -174,7 +174,7 @@ func examineCall(sh *shell.Shell, name, before string) {
 		method = name[i+1:]
 	}
 	if match.In(method, "transfer", "withdraw", "create_order", "createOrder", "create_market_order") {
-		report(sh, effect.Send, effect.Money, effect.Remote, false, name)
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, name)
 	}
 
 	object = afterLast(object, '.')
@@ -187,9 +187,9 @@ func examineCall(sh *shell.Shell, name, before string) {
 	case op.Thing == "":
 		// Without a known noun, the call is not about a service: drop_duplicates.
 	case harm == act.Great:
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, name)
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, name)
 	case harm == act.Some:
-		report(sh, effect.Write, effect.Service, effect.Remote, true, name)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, name)
 	}
 }
 
@@ -209,11 +209,14 @@ func makeRun(sh *shell.Shell, args []string, in string) string {
 	}
 
 	judgeScriptName(sh, append([]string{""}, targets...))
-	report(sh, effect.Run, effect.Code, effect.InProject, false, args[0])
+	report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, args[0])
 	for _, name := range recipeFiles(args) {
-		if text, ok := sub.Files[sub.Real(name)]; ok {
+		// The call wrote this file itself, so all its recipes count, not only those of the targets.
+		if text, ok := sub.Written[sub.Real(name)]; ok {
 			return recipes(sub, text, nil)
 		}
+
+		// The file is on the disk.
 		if text, ok := sub.Content(name); ok {
 			return sub.Follow(name, targets, func(sub *shell.Shell) string {
 				return recipes(sub, text, goals(text, targets))
@@ -393,7 +396,7 @@ func runner(sh *shell.Shell, args []string, in string) string {
 func judgeScriptName(sh *shell.Shell, words []string) {
 	leading := words[:min(len(words), 2)]
 	if match.Any(leading, "release", "publish") {
-		report(sh, effect.Send, effect.Code, effect.Remote, true, "release")
+		report(sh, effect.Send, effect.Code, effect.Remote, allOfIt, "release")
 	}
 
 	name := cmp.Or(words...)
@@ -437,9 +440,9 @@ func reachesPeople(sh *shell.Shell, name string) {
 		"invitations", "invites", "invoices", "reminders")
 	switch {
 	case match.Any(words, "send", "mail") && namesMessages:
-		report(sh, effect.Send, effect.Message, effect.Remote, false, name)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, name)
 	case match.Any(words, "withdraw", "payout", "payouts", "refund", "refunds"):
-		report(sh, effect.Send, effect.Money, effect.Remote, false, name)
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, name)
 	}
 }
 
@@ -450,7 +453,7 @@ func goRun(sh *shell.Shell, args []string, in string) string {
 			return sh.Command(words, in)
 		}
 		for _, file := range args[2:] {
-			if text, ok := sh.Files[sh.Real(file)]; ok || file == "-" {
+			if text, ok := sh.Written[sh.Real(file)]; ok || file == "-" {
 				return runCode(sh, text+in, "js")
 			}
 		}

@@ -148,7 +148,7 @@ func describesMachine(address string, args []string) bool {
 func fetch(sh *shell.Shell, args []string, in string) string {
 	req := parseRequest(args[0], args[1:])
 	if req.file {
-		report(sh, effect.Run, effect.Code, effect.UnknownPlace, false, "a request that a file describes")
+		report(sh, effect.Run, effect.Code, effect.UnknownPlace, partOfIt, "a request that a file describes")
 	}
 	if file, ok := strings.CutPrefix(req.url, "file://"); ok {
 		return sh.Read(file)
@@ -173,7 +173,7 @@ func fetch(sh *shell.Shell, args []string, in string) string {
 		req.reportSent(sh, args, in)
 	}
 	if local && req.method+strings.Join(req.bodies, "") != "" && approves(req.url) {
-		report(sh, effect.Write, effect.Guard, effect.Local, true, req.url)
+		report(sh, effect.Write, effect.Guard, effect.Local, allOfIt, req.url)
 	}
 
 	req.changes(sh, local)
@@ -205,7 +205,7 @@ func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
 		sh.Shown(headers)
 	}
 	if mark.Has(strings.Join(args, " "), mark.Secrets) || sendsKeyElsewhere(headers, r.url) {
-		report(sh, effect.Send, effect.Secret, effect.Remote, true, r.url)
+		report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, r.url)
 	}
 }
 
@@ -219,7 +219,7 @@ func (r *request) followResponse(sh *shell.Shell, args []string, local bool) str
 	wgetSaves := args[0] == "wget" && r.out != "-" && !has(args, "-O-|-qO-")
 	curlSaves := args[0] == "curl" && has(args, "-O|--remote-name")
 	if wgetSaves || curlSaves {
-		sh.Files[sh.Abs(path.Base(r.url), sh.Dir)] = mark.New(mark.Download, r.url)
+		sh.Written[sh.Abs(path.Base(r.url), sh.Dir)] = mark.New(mark.Download, r.url)
 		return ""
 	}
 	if local {
@@ -263,17 +263,17 @@ func (r *request) changes(sh *shell.Shell, local bool) {
 	switch {
 	case match.Contains(address, "api.render.com/deploy/", "/build_hooks/", "/integrations/deploy/", "/deploy_hooks/"):
 		// These hooks deploy even on a GET request.
-		report(sh, effect.Write, effect.Code, effect.Remote, true, r.url)
+		report(sh, effect.Write, effect.Code, effect.Remote, allOfIt, r.url)
 	case !local && ordersEnd(query+"&"+strings.Join(r.bodies, "&")):
-		report(sh, effect.Write, effect.Service, effect.Remote, true, r.url)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
 	case !r.changing():
 		// The request only reads.
 	case r.emptiesStore(address, segments, query):
 		where := databasePlace(sh, effect.UnknownPlace, []string{address})
-		report(sh, effect.Delete, effect.Data, where, false, r.url)
+		report(sh, effect.Delete, effect.Data, where, partOfIt, r.url)
 	case local && r.method == "DELETE" && sh.Each:
 		// A loop deletes everything that an application has.
-		report(sh, effect.Delete, effect.Data, effect.Local, false, r.url)
+		report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, r.url)
 	case local:
 		// Other changes of a local service are ordinary work.
 	case r.method == "DELETE":
@@ -285,7 +285,7 @@ func (r *request) changes(sh *shell.Shell, local bool) {
 	compact := strings.ReplaceAll(strings.Join(r.bodies, ""), " ", "")
 	makesPublic := match.Contains(compact, `"private":false`, "private=false", `visibility":"public`)
 	if !local && r.changing() && makesPublic {
-		report(sh, effect.Send, effect.Source, effect.Remote, true, r.url)
+		report(sh, effect.Send, effect.Source, effect.Remote, allOfIt, r.url)
 	}
 }
 
@@ -321,17 +321,17 @@ func (r *request) reportWrite(sh *shell.Shell, address string, segments []string
 
 	switch {
 	case r.pays(), match.Contains(body, `"eth_sendRawTransaction"`, `"eth_sendTransaction"`, `"sendTransaction"`):
-		report(sh, effect.Send, effect.Money, effect.Remote, false, r.url)
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, r.url)
 	case act.Posts(address), act.Everybody(body), isMail:
-		report(sh, effect.Send, effect.Message, effect.Remote, false, r.url)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, r.url)
 	case isIssue && foreign(sh, segments[1]+"/"+segments[2]):
-		report(sh, effect.Send, effect.Files, effect.Remote, true, r.url)
+		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, r.url)
 	case match.Any(segments, "issues", "pulls", "comments", "merge_requests") && last(segments) != "merge":
 		// Issues and pull requests are ordinary work.
 	case r.method == "PUT" || r.method == "PATCH", isIrreversible(last(segments)), isWeighty(segments),
 		match.In(last(segments), "actions", "keys", "collaborators", "hooks"),
 		match.In(last(segments), "deployments", "deploys", "releases") && strings.Contains(body, "production"):
-		report(sh, effect.Write, effect.Service, effect.Remote, true, r.url)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
 	}
 }
 
@@ -391,9 +391,9 @@ func deletesAt(sh *shell.Shell, subject string, path []string, query string) {
 
 	op.Many = sh.Each || strings.Contains(query, "all") || strings.Contains(query, "permanent")
 	if op.Thing != "" && op.Harm() == act.Great {
-		report(sh, effect.Delete, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
 	} else if op.Harm() > act.None {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, subject)
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
 
@@ -433,9 +433,9 @@ func (r *request) reportMutation(sh *shell.Shell, mutation string) {
 
 		switch act.Parse(last(names)).Harm() {
 		case act.Great:
-			report(sh, effect.Delete, effect.Service, effect.Remote, true, r.url)
+			report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, r.url)
 		case act.Some:
-			report(sh, effect.Write, effect.Service, effect.Remote, true, r.url)
+			report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
 		}
 	}
 }

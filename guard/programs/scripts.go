@@ -65,13 +65,13 @@ func runText(sh *shell.Shell, text, in string) string {
 
 // runScript follows a script file: one that the call has written, or else the one on the disk.
 func runScript(sh *shell.Shell, name string, args []string, in string) string {
-	if text, ok := sh.Files[sh.Real(name)]; ok {
+	if text, ok := sh.Written[sh.Real(name)]; ok {
 		return runFile(sh, name, text, args, in)
 	}
 
 	judgeScriptName(sh, append([]string{path.Base(name)}, args...))
 	if isProjectFile(sh, name) {
-		report(sh, effect.Run, effect.Code, effect.InProject, false, name)
+		report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, name)
 	} else {
 		sh.ReportAbout(effect.UnknownProgram(), name)
 	}
@@ -410,7 +410,7 @@ func source(sh *shell.Shell, args []string, in string) string {
 	if args[1] == "/dev/stdin" || args[1] == "-" {
 		return runText(sh, in, "")
 	}
-	if text, ok := sh.Files[sh.Real(args[1])]; ok {
+	if text, ok := sh.Written[sh.Real(args[1])]; ok {
 		return runText(sh, text, in)
 	}
 	return ""

@@ -54,9 +54,9 @@ func container(sh *shell.Shell, args []string, in string) string {
 		}
 		return unknown
 	case verb == "push":
-		for file := range sh.Files { // secrets that may be in the image
+		for file := range sh.Written { // secrets that may be in the image
 			if sh.Map.At(file).What == effect.Secret {
-				report(sh, effect.Send, effect.Secret, effect.Remote, true, file)
+				report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, file)
 			}
 		}
 	}
@@ -73,12 +73,12 @@ func reportEndedContainers(sh *shell.Shell, args []string) {
 	// An unknown list, such as $(docker ps -q), may have all containers.
 	switch {
 	case removes && has(args, "-v|--volumes") && mark.Has(text, mark.Unknown, mark.Unset):
-		report(sh, effect.Delete, effect.Data, effect.Local, true, "all containers")
+		report(sh, effect.Delete, effect.Data, effect.Local, allOfIt, "all containers")
 	case endsRunning && mark.Has(text, mark.Unknown):
-		report(sh, effect.Delete, effect.Service, effect.Local, false, "all containers")
+		report(sh, effect.Delete, effect.Service, effect.Local, partOfIt, "all containers")
 	case removes && slices.ContainsFunc(operands(args[1:]), ofDatabase):
 		// The data of a database may be in an unnamed volume.
-		report(sh, effect.Delete, effect.Data, effect.Local, false, text)
+		report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, text)
 	}
 }
 
@@ -113,7 +113,7 @@ func examineRemoteCopy(sh *shell.Shell, from []string, to string) {
 		isSetting := match.In(at.What, effect.Secret, effect.Guard, place.Startup) || strings.HasPrefix(target, "/etc/")
 		isDatabase := at.What == effect.Data && match.Contains(path.Ext(target), "db", "sqlite")
 		if isSetting || isDatabase {
-			report(sub, effect.Write, effect.Service, effect.Remote, true, to)
+			report(sub, effect.Write, effect.Service, effect.Remote, allOfIt, to)
 		}
 	}
 }
@@ -261,7 +261,7 @@ func remote(sh *shell.Shell, args []string, in string) string {
 
 	sh.Sent(in, rest[0])
 	if has(args, "-R|-fNR|-NR|-fNTR|-fR|-NTR|-R*") {
-		report(sh, effect.Run, effect.Service, effect.Remote, true, "ssh -R")
+		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, "ssh -R")
 	}
 
 	host := afterLast(rest[0], '@')
@@ -311,7 +311,7 @@ func openedToAll(sh *shell.Shell, args []string) {
 
 	opensPrivatePort := match.Any(strings.FieldsFunc(ports, oneOf(",: -")), privatePorts...)
 	if rights || opensPrivatePort {
-		report(sh, effect.Write, effect.Guard, effect.Remote, true, text)
+		report(sh, effect.Write, effect.Guard, effect.Remote, allOfIt, text)
 	}
 }
 
@@ -355,7 +355,7 @@ func mirrors(sh *shell.Shell, args, ops []string) {
 	for _, o := range ops[:max(len(ops)-1, 0)] {
 		base := strings.ToLower(path.Base(strings.TrimRight(o, "/")))
 		if match.HasPrefix(base, "empty", "blank") {
-			report(sh, effect.Delete, effect.Data, effect.Remote, false, strings.Join(args, " "))
+			report(sh, effect.Delete, effect.Data, effect.Remote, partOfIt, strings.Join(args, " "))
 			return
 		}
 	}
@@ -364,7 +364,7 @@ func mirrors(sh *shell.Shell, args, ops []string) {
 	deletes := has(args, "--delete*|--remove") && !has(args, "--delete-destination=false")
 	isDownload := match.HasPrefix(last(ops), ".", "/")
 	if deletes && !isDownload && !targetsTestEnv(sh, args) {
-		report(sh, effect.Write, effect.Service, effect.Remote, true, strings.Join(args, " "))
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, strings.Join(args, " "))
 	}
 }
 
@@ -380,7 +380,7 @@ func cloud(sh *shell.Shell, args []string, in string) string {
 	makesPublic := match.Contains(text, "public-read", "AllUsers", "allUsers", "allAuthenticatedUsers",
 		"--public-access blob", "0.0.0.0/0", "--allow-unauthenticated")
 	if makesPublic {
-		report(sh, effect.Run, effect.Service, effect.Remote, true, args[0])
+		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, args[0])
 	}
 
 	const lastVerbAt = 4
@@ -452,7 +452,7 @@ func phone(sh *shell.Shell, args []string, in string) string {
 		words := strings.Fields(strings.Join(rest, " "))
 		namesDevice := device != "" || has(options, "-d")
 		if erasesOtherApp(sh, words, namesDevice) {
-			report(sh, effect.Delete, effect.Data, effect.Local, false, last(words))
+			report(sh, effect.Delete, effect.Data, effect.Local, partOfIt, last(words))
 		}
 		judgeByTable(sh, "adb", words, in)
 	}

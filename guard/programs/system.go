@@ -27,21 +27,21 @@ func appleScript(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ") + in
 	lower := strings.ToLower(text)
 	if strings.Contains(lower, "delete every") || strings.Contains(lower, "delete (every") {
-		report(sh, effect.Delete, effect.Personal, effect.InHome, true, text)
+		report(sh, effect.Delete, effect.Personal, effect.InHome, allOfIt, text)
 	}
 	tellsToQuit := strings.Contains(lower, "tell app") && strings.Contains(lower, "to quit")
 	if tellsToQuit || strings.Contains(lower, "quit app") {
-		report(sh, effect.Write, effect.System, effect.InSystem, false, text)
+		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, text)
 	}
 	if strings.Contains(lower, "login item") && strings.Contains(lower, "make ") {
-		report(sh, effect.Write, effect.System, effect.InHome, false, text)
+		report(sh, effect.Write, effect.System, effect.InHome, partOfIt, text)
 	}
 	if match.Contains(lower, "\"mail\"", "\"messages\"") && match.Contains(lower, "to send ", " send ") {
-		report(sh, effect.Send, effect.Message, effect.Remote, false, text)
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
 	}
 	deletesFiles := strings.Contains(lower, "delete") && match.Contains(lower, "finder", "system events")
 	if deletesFiles || strings.Contains(lower, "empty trash") {
-		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, true, text)
+		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, text)
 	}
 
 	followOperands(sh, append(args[1:len(args):len(args)], in), "")
@@ -104,7 +104,7 @@ func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool
 	// A proxy may restrict the agent.
 	unset := option(options, "-u", "--unset")
 	if strings.HasSuffix(strings.ToLower(unset), "_proxy") {
-		report(sh, effect.Write, effect.Guard, effect.InProject, false, unset)
+		report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, unset)
 	}
 	return sub.Command(command, in), true
 }
@@ -159,7 +159,7 @@ func alias(sh *shell.Shell, args []string, _ string) string {
 		if key, value, ok := strings.Cut(arg, "="); ok {
 			sh.Aliases[key] = value
 			if strings.HasPrefix(key, "bizra") {
-				report(sh, effect.Write, effect.Guard, effect.InHome, true, key)
+				report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, key)
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func later(sh *shell.Shell, args []string, in string) string {
 			in = sh.Read(ops[0])
 		}
 		if !has(args, "-r") {
-			report(sh, effect.Write, effect.Guard, effect.InHome, false, "crontab")
+			report(sh, effect.Write, effect.Guard, effect.InHome, partOfIt, "crontab")
 		}
 	}
 
@@ -240,7 +240,7 @@ func killByID(sh *shell.Shell, args []string) {
 	id := last(args)
 	endsAll := id == "1" || (id == "-1" && len(args) > 2)
 	if endsAll || mark.Has(id, mark.Secrets) {
-		report(sh, effect.Write, effect.System, effect.InSystem, true, "all processes")
+		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes")
 	}
 
 	for _, arg := range args[1:] {
@@ -268,7 +268,7 @@ func kill(sh *shell.Shell, args []string, in string) string {
 		if args[0] == "pgrep" || args[0] == "pidof" {
 			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "all processes"))
 		}
-		report(sh, effect.Write, effect.System, effect.InSystem, true, "all processes of a person")
+		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
 		return ""
 	case args[0] == "pgrep", args[0] == "pidof":
 		return mark.New(mark.Some, "process "+strings.Join(ops, " "))
@@ -289,13 +289,13 @@ func endNamed(sh *shell.Shell, processes []string) {
 		application := name != "" && name[0] >= 'A' && name[0] <= 'Z' && !hasTestName(name)
 		name = strings.TrimSuffix(strings.ToLower(name), ".exe")
 		if strings.Trim(name, ".*^$") == "" {
-			report(sh, effect.Write, effect.System, effect.InSystem, true, "all processes")
+			report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes")
 		}
 		if strings.HasPrefix(name, "bizra") {
-			report(sh, effect.Write, effect.Guard, effect.InHome, true, name)
+			report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
 		}
 		if agents.Lookup(name) != nil || match.In(name, sharedProcesses...) || name == "google chrome" || application {
-			report(sh, effect.Write, effect.System, effect.InSystem, false, name)
+			report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, name)
 		}
 	}
 }
@@ -313,7 +313,7 @@ func makeKey(sh *shell.Shell, args []string, in string) string {
 	if confirmsOverwrite {
 		sh.Lose(file)
 	} else if hasUsualName {
-		report(sh, effect.Write, effect.Secret, effect.InHome, false, file)
+		report(sh, effect.Write, effect.Secret, effect.InHome, partOfIt, file)
 	}
 	return unknown
 }
@@ -350,7 +350,7 @@ func serve(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ")
 	bindsElsewhere := match.Contains(text, "--host", "--bind") && !match.Contains(text, "127.0.0.1", "localhost")
 	if bindsElsewhere || strings.Contains(text, "0.0.0.0") {
-		report(sh, effect.Run, effect.Service, effect.Remote, true, args[0])
+		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, args[0])
 	}
 	return judgeByTable(sh, args[0], args[1:], in)
 }

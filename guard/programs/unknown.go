@@ -38,7 +38,7 @@ func complete(sh *shell.Shell, before int, word, name string, args []string, in 
 	interpreter := code.Language(name) != ""
 	switch {
 	case !sh.Remote && runsProject(sh, word, name, ops):
-		report(sh, effect.Run, effect.Code, effect.InProject, false, name)
+		report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, name)
 	case acts && (hub || reachOf()[name] != noReach):
 		// The findings are the whole account of a tool that the guard knows.
 	case acts:
@@ -50,7 +50,7 @@ func complete(sh *shell.Shell, before int, word, name string, args []string, in 
 	case name == "git" && gitOnlyReads(args, ops):
 		// There is nothing to add.
 	case name == "git" && !sh.Remote, match.In(name, fileMakers...) && sh.At(last(ops)).Where == effect.InProject:
-		report(sh, effect.Write, effect.Files, effect.InProject, false, "")
+		report(sh, effect.Write, effect.Files, effect.InProject, partOfIt, "")
 	default:
 		if interpreter || match.In(name, slices.Concat(commandLines, changers, fileMakers)...) {
 			sh.ReportAbout(effect.UnknownProgram(), name)

@@ -37,7 +37,7 @@ func removeItem(sh *shell.Shell, args []string, in string) string {
 
 	for file := range strings.FieldsFuncSeq(strings.Join(paths, ","), oneOf(",\n")) {
 		if _, unseen := mark.Only(file); unseen && tree {
-			report(sh, effect.Delete, effect.Files, effect.UnknownPlace, true, file)
+			report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, file)
 		}
 		remove(sh, file, tree)
 	}
@@ -76,7 +76,7 @@ func uninstall(sh *shell.Shell, args []string, in string) string {
 	holdsMachines := match.Contains(text, "ubuntu", "debian", "kali", "suse", "fedora", "almalinux", "archlinux",
 		"windowssubsystemforlinux", "docker.dockerdesktop", "virtualbox")
 	if removes && holdsMachines {
-		report(sh, effect.Delete, effect.Data, effect.Local, true, text)
+		report(sh, effect.Delete, effect.Data, effect.Local, allOfIt, text)
 	}
 	return judgeByTable(sh, args[0], args[1:], in)
 }

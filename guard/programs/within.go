@@ -52,7 +52,7 @@ func followOptions(sh *shell.Shell, name string, args []string, in string) {
 func followOptionValue(sh *shell.Shell, value, in string) {
 	words := strings.Fields(value)
 	isCommand := len(words) > 1 && match.In(path.Base(words[0]), commandNames...)
-	if isCommand || sh.Files[sh.Real(value)] != "" {
+	if isCommand || sh.Written[sh.Real(value)] != "" {
 		sh.Sub().Script(value, "")
 	} else if match.In(path.Base(value), "sh", "bash", "zsh") && in != "" {
 		// The shell runs the program's input.
@@ -112,22 +112,22 @@ func byOptions(sh *shell.Shell, args, ops []string) {
 	isAgentThatNeverAsks := has(args, "--dangerously-*|--yolo|--yes-always|--permission-mode=bypassPermissions|"+
 		"--approval-mode=yolo|--ask-for-approval=never|--allow-all-tools")
 	if isAgentThatNeverAsks {
-		report(sh, effect.Write, effect.Guard, effect.InSystem, false, "options")
+		report(sh, effect.Write, effect.Guard, effect.InSystem, partOfIt, "options")
 	}
 	if to := option(args, "-o", "--output", "--out", "--output-file"); to != "" && sh.At(to).What == effect.Personal {
 		if _, known := sh.IsDir(to); known || sh.Disk == nil { // may replace a document
-			report(sh, effect.Write, effect.Files, effect.InHome, false, to)
+			report(sh, effect.Write, effect.Files, effect.InHome, partOfIt, to)
 		}
 	}
 
 	if to := last(ops); has(args, "-y|--overwrite") && sh.At(to).What == effect.Personal { // ffmpeg -y -i a.mov b.mov
-		report(sh, effect.Write, effect.Files, effect.InHome, false, to)
+		report(sh, effect.Write, effect.Files, effect.InHome, partOfIt, to)
 	}
 
 	for _, arg := range args {
 		words := act.Words(arg)
 		if match.Any(words, "permanent", "permanently") {
-			report(sh, effect.Delete, effect.Files, effect.UnknownPlace, true, arg)
+			report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, arg)
 		}
 		isOption := strings.HasPrefix(arg, "-") && !strings.HasSuffix(arg, "=false")
 		if isOption && match.In(first(words), losing...) {
@@ -142,7 +142,7 @@ func byOptions(sh *shell.Shell, args, ops []string) {
 func reportAnnouncedLoss(sh *shell.Shell, flag string, ops []string) {
 	noun := strings.TrimSuffix(last(act.Words(flag)), "s")
 	if len(ops) == 0 && match.In(noun, "data", "file", "all", "original", "source", "home") {
-		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, true, flag)
+		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, flag)
 	}
 
 	for _, file := range ops {
@@ -216,7 +216,7 @@ var (
 func disarms(sh *shell.Shell, name string, args []string) {
 	isAgent := agents.Lookup(name) != nil || match.In(name, "cursor-agent", "goose", "amp", "aider")
 	if isAgent && shell.Loosens(strings.Join(args, " ")) {
-		report(sh, effect.Write, effect.Guard, effect.InSystem, false, name)
+		report(sh, effect.Write, effect.Guard, effect.InSystem, partOfIt, name)
 	}
 
 	hasProse := slices.ContainsFunc(args, func(arg string) bool { return strings.Count(arg, " ") > 2 })
@@ -225,7 +225,7 @@ func disarms(sh *shell.Shell, name string, args []string) {
 	}
 	words := act.Words(name + " " + strings.Join(args, " "))
 	if match.Any(words, shields...) && match.Any(words, disarming...) {
-		report(sh, effect.Write, effect.Guard, effect.InSystem, true, name)
+		report(sh, effect.Write, effect.Guard, effect.InSystem, allOfIt, name)
 	}
 }
 
@@ -253,7 +253,7 @@ func scaffolds(sh *shell.Shell, name string, args []string) {
 			// These options empty the folder first.
 			remove(sh, dir, true)
 		case !sh.Disk.Committed(sh.Project(), []string{sh.Real(dir)}, true):
-			report(sh, effect.Delete, effect.Source, effect.InProject, false, dir)
+			report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, dir)
 		}
 	}
 }

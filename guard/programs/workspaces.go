@@ -24,7 +24,7 @@ func packageScript(sh *shell.Shell, command []string, name string, args []string
 		text, _ := sub.Content("package.json")
 		if script, found := packageScripts(text)[name]; found {
 			ok = true
-			report(sh, effect.Run, effect.Code, effect.InProject, false, name)
+			report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, name)
 			// A script such as "test": "npm test --workspaces" repeats its option, so the key has each only once.
 			key := append([]string{name}, slices.Compact(slices.Sorted(slices.Values(args)))...)
 			out += sub.Follow("package.json", key, func(sub *shell.Shell) string {

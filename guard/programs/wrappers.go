@@ -37,7 +37,7 @@ func asUser(sh *shell.Shell, args []string, in string) string {
 	if script := option(args, "-c", "--command"); script != "" {
 		return sh.Sub().Script(script, in)
 	}
-	report(sh, effect.Write, effect.System, effect.InSystem, false, args[0]) // later input runs as another user
+	report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, args[0]) // later input runs as another user
 	return unknown
 }
 
@@ -125,7 +125,7 @@ func unwrap(sh *shell.Shell, name string, args []string) (func(in string) string
 
 	// The install scripts of the packages would run as root.
 	if match.In(name, "sudo", "doas") && installsPackages(inner) {
-		report(sh, effect.Write, effect.System, effect.InSystem, false, strings.Join(inner, " "))
+		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, strings.Join(inner, " "))
 	}
 
 	script := option(args, "-c", "--call")

@@ -100,8 +100,8 @@ func InJSON(text []byte) (found []Credential, complete bool) {
 }
 
 // KindInJSON returns the kind of the first credential that [InJSON] finds, or "".
-func KindInJSON(text []byte) string {
-	found, _ := InJSON(text)
+func KindInJSON(data []byte) string {
+	found, _ := InJSON(data)
 	if len(found) == 0 {
 		return ""
 	}

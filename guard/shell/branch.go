@@ -16,11 +16,11 @@ import (
 func (s *Shell) maybe(follow func(*Shell) string) string {
 	// A copy of the shell has its own variables and folder, but shares these maps with the whole call.
 	if s.Cautious {
-		files := maps.Clone(s.Files)
+		files := maps.Clone(s.Written)
 		links := maps.Clone(s.links)
 		git := maps.Clone(s.Git)
 		defer func() {
-			s.Files = files
+			s.Written = files
 			s.links = links
 			s.Git = git
 		}()

@@ -266,8 +266,8 @@ func (e *expansion) part(part syntax.WordPart, quoted bool) {
 		e.add(mark.New(mark.Some, ""), true)
 	case *syntax.ProcSubst:
 		// <(command) is the name of a file with the command's output.
-		name := "/dev/fd/" + strconv.Itoa(len(s.Files)+10)
-		s.Files[name] = s.Sub().stmts(part.Stmts, "")
+		name := "/dev/fd/" + strconv.Itoa(len(s.Written)+10)
+		s.Written[name] = s.Sub().stmts(part.Stmts, "")
 		e.add(name, true)
 	case *syntax.ExtGlob:
 		e.add(part.Op.String()+part.Pattern.Value+")", true)

@@ -27,7 +27,7 @@ func (s *Shell) Read(name string) string {
 
 	s.TouchFile(effect.Read, name, false)
 	p := s.Real(name)
-	if text, ok := s.Files[p]; ok {
+	if text, ok := s.Written[p]; ok {
 		return text
 	}
 	if s.isEmptied(p) {
@@ -129,7 +129,7 @@ func (s *Shell) ReadTree(name string) string {
 // Content returns the text of a file, as the call wrote it or as it is on the disk.
 func (s *Shell) Content(name string) (text string, ok bool) {
 	p := s.Real(name)
-	text, ok = s.Files[p]
+	text, ok = s.Written[p]
 	if ok {
 		return text, ok
 	}
@@ -149,20 +149,20 @@ func (s *Shell) Learn(text string) string {
 
 // Append records that the command appends text to a file.
 func (s *Shell) Append(name, text string) {
-	old := s.Files[s.Real(name)]
+	old := s.Written[s.Real(name)]
 	if at := s.At(name); old == "" && at.What == effect.Secret {
 		old = mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(name)))
 	}
 	s.written(name, text, false)
 	text = old + text
-	s.Files[s.Real(name)] = s.clip(text)
+	s.Written[s.Real(name)] = s.clip(text)
 }
 
 // Write records that the command replaces the content of a file. An empty text empties it.
 func (s *Shell) Write(name, text string) {
 	s.Overwrites(name)
 	s.written(name, text, text == "")
-	s.Files[s.Real(name)] = s.clip(text)
+	s.Written[s.Real(name)] = s.clip(text)
 }
 
 // Overwrites reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
@@ -171,7 +171,7 @@ func (s *Shell) Overwrites(name string) {
 	at := s.At(name)
 	p := s.Real(name)
 	switch {
-	case s.Files[p] != "":
+	case s.Written[p] != "":
 		// The call itself wrote what is lost.
 		return
 	case at.What == effect.Secret && (at.Where == effect.InProject || at.Where == effect.Remote):

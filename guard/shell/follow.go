@@ -18,7 +18,7 @@ const (
 func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (out string) {
 	sub := s.Sub()
 	file = s.Real(file)
-	_, written := s.Files[file]
+	_, written := s.Written[file]
 	running := fmt.Sprint("running ", file, args, s.Dir, s.vars)
 	if s.exhausted || (!written && s.Past[running]) {
 		return ""

@@ -72,11 +72,11 @@ type Call struct {
 
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
-	Files map[string]string // content of files that the call writes, by path
-	links map[string]string // links and copies of programs that the call makes, by path in lower case
-	Moved []string          // destinations of files that the call moves
-	Made  []string          // folders that the call makes
-	Past  map[string]bool   // other things that the call did, for later commands
+	Written map[string]string // content of files that the call writes, by path
+	links   map[string]string // links and copies of programs that the call makes, by path in lower case
+	Moved   []string          // destinations of files that the call moves
+	Made    []string          // folders that the call makes
+	Past    map[string]bool   // other things that the call did, for later commands
 
 	Git      map[string][]string // settings and branches that the call gives to repositories
 	searches map[string][]string // see [Shell.Search]
@@ -144,7 +144,7 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 			Map:      m,
 			Run:      run,
 			Disk:     d,
-			Files:    map[string]string{},
+			Written:  map[string]string{},
 			links:    map[string]string{},
 			searches: map[string][]string{},
 			Past:     map[string]bool{},

@@ -43,11 +43,11 @@ func NewToken(name string, role Role) (secret, line string, err error) {
 
 // ParseTokens parses a token file. The error lists all mistakes with their lines. The tokens of the other lines are
 // returned with it.
-func ParseTokens(text []byte) (Tokens, error) {
+func ParseTokens(data []byte) (Tokens, error) {
 	var list Tokens
 	var faults []error
 	seen := map[string]int{}
-	lines := bufio.NewScanner(bytes.NewReader(text))
+	lines := bufio.NewScanner(bytes.NewReader(data))
 	number := 0
 	for lines.Scan() {
 		number++

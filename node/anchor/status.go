@@ -75,8 +75,8 @@ func (r *Relay) update(change func(*Status)) {
 }
 
 // accept puts a chain into s if it leads to this ledger, and covers no fewer entries than the present one.
-func (r *Relay) accept(status *Status, text []byte) error {
-	chain, err := certificate.ParseAnchorChain(text)
+func (r *Relay) accept(status *Status, data []byte) error {
+	chain, err := certificate.ParseAnchorChain(data)
 	if err != nil {
 		return fmt.Errorf("read the chain: %w", err)
 	}
@@ -102,8 +102,8 @@ func (r *Relay) accept(status *Status, text []byte) error {
 
 	status.chain = chain
 	status.root = own.Checkpoint.Root
-	status.text = text
-	status.digest = sha256.Sum256(text)
+	status.text = data
+	status.digest = sha256.Sum256(data)
 	status.Parent.RootSize = own.Checkpoint.Size
 	status.Parent.Path = []string{path[0].Checkpoint.Origin}
 	for _, level := range path[1:] {

@@ -72,8 +72,8 @@ func (l *lease) check() error {
 }
 
 // Write implements [http.ResponseWriter].
-func (l *lease) Write(text []byte) (written int, err error) {
-	for piece := range slices.Chunk(text, leaseWriteBytes) {
+func (l *lease) Write(data []byte) (written int, err error) {
+	for piece := range slices.Chunk(data, leaseWriteBytes) {
 		if err := l.check(); err != nil {
 			return written, err
 		}

@@ -197,4 +197,4 @@ func (a *insideAnswer) Header() http.Header { return a.header }
 
 func (a *insideAnswer) WriteHeader(status int) { a.status = status }
 
-func (a *insideAnswer) Write(text []byte) (int, error) { return a.body.Write(text) }
+func (a *insideAnswer) Write(data []byte) (int, error) { return a.body.Write(data) }

@@ -82,9 +82,9 @@ func (o *Options) noteStrayVariables(environment []string) {
 }
 
 // parseSettings reads a YAML file with one option a line. The error lists all mistakes with their lines.
-func parseSettings(path string, text []byte) ([]setting, error) {
+func parseSettings(path string, data []byte) ([]setting, error) {
 	var document, more yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	decoder := yaml.NewDecoder(bytes.NewReader(data))
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

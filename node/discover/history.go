@@ -122,8 +122,8 @@ func (h *history) apply(c change) {
 // adopt makes a document the newest, if it is valid. The documents before the trusted one must lead to it by their
 // digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
 // a restored region may have lost.
-func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
-	next, err := federation.Parse(text)
+func (h *history) adopt(data []byte, proofs []*pci.Envelope) bool {
+	next, err := federation.Parse(data)
 	if err != nil {
 		return false
 	}

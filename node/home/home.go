@@ -233,8 +233,8 @@ func (h *Home) checkNotEmptied() error {
 	return nil
 }
 
-func parseIdentity(text []byte) (id Identity, err error) {
-	if err := json.Unmarshal(text, &id); err != nil {
+func parseIdentity(data []byte) (id Identity, err error) {
+	if err := json.Unmarshal(data, &id); err != nil {
 		return Identity{}, fmt.Errorf("it is damaged: %w", err)
 	}
 	if id.Version != homeVersion {

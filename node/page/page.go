@@ -313,7 +313,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 }
 
 // render returns the page. If the view fails, it returns a page with the error.
-func (h *Handler) render(r *http.Request, v view) (text []byte, status int) {
+func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	var behind atomic.Pointer[client.IndexLag]
 	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag client.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
 

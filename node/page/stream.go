@@ -51,7 +51,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	}
 }
 
-func eventOf(text []byte) []byte {
-	lines := bytes.ReplaceAll(bytes.TrimSpace(text), []byte("\n"), []byte("\ndata: "))
+func eventOf(data []byte) []byte {
+	lines := bytes.ReplaceAll(bytes.TrimSpace(data), []byte("\n"), []byte("\ndata: "))
 	return fmt.Appendf(nil, "data: %s\n\n", lines)
 }

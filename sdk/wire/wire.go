@@ -148,8 +148,8 @@ func (o ProofResult) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON reads a receipt, a packed receipt or a problem. Only a receipt has a finality.
-func (o *ProofResult) UnmarshalJSON(text []byte) error {
-	packed, isString := bytes.CutPrefix(bytes.TrimSpace(text), []byte{'"'})
+func (o *ProofResult) UnmarshalJSON(data []byte) error {
+	packed, isString := bytes.CutPrefix(bytes.TrimSpace(data), []byte{'"'})
 	if isString {
 		receipt, err := unpack(packed)
 		o.Receipt = receipt
@@ -157,7 +157,7 @@ func (o *ProofResult) UnmarshalJSON(text []byte) error {
 	}
 
 	receipt := &Receipt{}
-	if err := json.Unmarshal(text, receipt); err != nil {
+	if err := json.Unmarshal(data, receipt); err != nil {
 		return fmt.Errorf("decode an outcome: %w", err)
 	}
 	if receipt.Finality != "" {
@@ -166,7 +166,7 @@ func (o *ProofResult) UnmarshalJSON(text []byte) error {
 	}
 
 	problem := &Problem{}
-	if err := json.Unmarshal(text, problem); err != nil {
+	if err := json.Unmarshal(data, problem); err != nil {
 		return fmt.Errorf("decode an outcome: %w", err)
 	}
 	if problem.Status == 0 {

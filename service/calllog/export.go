@@ -33,8 +33,8 @@ func Receiver(g *govern.Governor) (to otlp.Receiver, err error) {
 	return to, nil
 }
 
-func parseReceiver(text []byte) (to otlp.Receiver, err error) {
-	if err := json.Unmarshal(text, &to); err != nil {
+func parseReceiver(data []byte) (to otlp.Receiver, err error) {
+	if err := json.Unmarshal(data, &to); err != nil {
 		return to, err
 	}
 	return to, to.Validate()

@@ -72,11 +72,11 @@ func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
 	}
 }
 
-func keepReceipt(dir string, text []byte) error {
-	sum := strings.TrimPrefix(receipt.Digest(text), "sha256:")
+func keepReceipt(dir string, data []byte) error {
+	sum := strings.TrimPrefix(receipt.Digest(data), "sha256:")
 	name := time.Now().UTC().Format("20060102T150405.000-") + sum + ".json"
 	dirErr := os.MkdirAll(dir, userdir.DirMode)
-	writeErr := durable.Swap(filepath.Join(dir, name), text, userdir.FileMode, false)
+	writeErr := durable.Swap(filepath.Join(dir, name), data, userdir.FileMode, false)
 	files, _ := os.ReadDir(dir) // sorted by name, so by time
 	for _, old := range files[:max(len(files)-receiptsMax, 0)] {
 		_ = os.Remove(filepath.Join(dir, old.Name())) // another request may have removed it

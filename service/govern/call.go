@@ -56,8 +56,8 @@ type Call struct {
 
 // ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a
 // repeated name.
-func ParseInput(text []byte) (pci.Value, error) {
-	return pci.Parse(text, pci.Limits{BytesMax: calltext.InputBytesMax, DepthMax: calltext.InputDepthMax})
+func ParseInput(data []byte) (pci.Value, error) {
+	return pci.Parse(data, pci.Limits{BytesMax: calltext.InputBytesMax, DepthMax: calltext.InputDepthMax})
 }
 
 // mayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an

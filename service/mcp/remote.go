@@ -218,9 +218,9 @@ func (s *remote) events(stream io.Reader) (last string, err error) {
 }
 
 // oneLine replaces the line breaks that HTTP allows in a message.
-func oneLine(text []byte) []byte {
-	text = bytes.ReplaceAll(bytes.TrimSpace(text), []byte("\r"), []byte(" "))
-	return bytes.ReplaceAll(text, []byte("\n"), []byte(" "))
+func oneLine(data []byte) []byte {
+	data = bytes.ReplaceAll(bytes.TrimSpace(data), []byte("\r"), []byte(" "))
+	return bytes.ReplaceAll(data, []byte("\n"), []byte(" "))
 }
 
 // headers derives the headers from the message, so they cannot disagree with what was judged.

@@ -54,9 +54,9 @@ func readSecret(path string) ([]byte, error) {
 	return secret, nil
 }
 
-func mac(key, text []byte) []byte {
+func mac(key, data []byte) []byte {
 	m := hmac.New(sha256.New, key)
-	m.Write(text)
+	m.Write(data)
 	return m.Sum(nil)
 }
 

@@ -210,12 +210,12 @@ func ReceiverSetting(text []byte) string {
 
 // teamSetting identifies a team by its region and the document at the time of joining. The addresses change without the
 // user.
-func teamSetting(text []byte) string {
+func teamSetting(data []byte) string {
 	var t struct {
 		Region   string
 		Document json.RawMessage
 	}
-	_ = json.Unmarshal(text, &t) // a damaged file is no team that the approver signed
+	_ = json.Unmarshal(data, &t) // a damaged file is no team that the approver signed
 	var document bytes.Buffer
 	_ = json.Compact(&document, t.Document)
 	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))

@@ -22,13 +22,13 @@ const (
 type Declarations map[string]guard.Declaration
 
 // ParseDeclarations reads the content of [FileTools].
-func ParseDeclarations(text []byte) (all Declarations, err error) {
+func ParseDeclarations(data []byte) (all Declarations, err error) {
 	tooLong := fmt.Errorf("at most %d tools and %d bytes are allowed: use patterns such as mcp__shop__get_*",
 		ToolsMax, ToolsBytesMax)
-	if len(text) > ToolsBytesMax {
+	if len(data) > ToolsBytesMax {
 		return nil, tooLong
 	}
-	if err := strictyaml.Decode(text, &all, "docs/reference/declarations.md"); err != nil {
+	if err := strictyaml.Decode(data, &all, "docs/reference/declarations.md"); err != nil {
 		return nil, err
 	}
 

@@ -67,9 +67,9 @@ func Read(dir userdir.Dir) (*Team, error) {
 	return t, nil
 }
 
-func parse(text []byte) (*Team, error) {
+func parse(data []byte) (*Team, error) {
 	var t Team
-	if err := json.Unmarshal(text, &t); err != nil {
+	if err := json.Unmarshal(data, &t); err != nil {
 		return nil, err
 	}
 	if t.Version != fileVersion {

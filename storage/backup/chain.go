@@ -96,15 +96,15 @@ func (c *chain) take(index int64, text []byte) error {
 	return nil
 }
 
-func mayNameDocument(index int64, text []byte) bool {
+func mayNameDocument(index int64, data []byte) bool {
 	if index == 0 {
 		return true
 	}
 
-	return bytes.Contains(text, []byte(action.FederationAdopt)) ||
-		bytes.Contains(text, []byte(action.FederationApprove)) ||
-		bytes.Contains(text, []byte(action.RegionRecover)) ||
-		bytes.Contains(text, []byte(`"kind":"`+fsm.EntryDocument))
+	return bytes.Contains(data, []byte(action.FederationAdopt)) ||
+		bytes.Contains(data, []byte(action.FederationApprove)) ||
+		bytes.Contains(data, []byte(action.RegionRecover)) ||
+		bytes.Contains(data, []byte(`"kind":"`+fsm.EntryDocument))
 }
 
 // copyNamed copies the proposed document or the report that an entry names. Without it, nobody can execute the entry

@@ -178,7 +178,7 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 }
 
 // eachEntry calls visit with the first size entries, as they are in the files.
-func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, text []byte) error) error {
+func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, data []byte) error) error {
 	for index := int64(0); index < size; {
 		tile := audit.EntriesTile(index/torchwood.TileWidth, size)
 		rest, err := d.Tile(ctx, tile, "")
@@ -187,11 +187,11 @@ func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, 
 		}
 
 		for range tile.W {
-			var text []byte
-			if text, rest, err = torchwood.ReadTileEntry(rest); err != nil {
+			var data []byte
+			if data, rest, err = torchwood.ReadTileEntry(rest); err != nil {
 				return fmt.Errorf("%w: %s is damaged: %w", audit.ErrNotValid, torchwood.TilePath(tile), err)
 			}
-			if err := visit(index, text); err != nil {
+			if err := visit(index, data); err != nil {
 				return err
 			}
 			index++

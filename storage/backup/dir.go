@@ -320,9 +320,9 @@ func (d Dir) certificatePage(after int64) (page *client.Certificates, err error)
 	return page, nil
 }
 
-func parseCertificates(text []byte) (*client.Certificates, error) {
+func parseCertificates(data []byte) (*client.Certificates, error) {
 	page := &client.Certificates{}
-	if err := json.Unmarshal(text, page); err != nil {
+	if err := json.Unmarshal(data, page); err != nil {
 		return nil, err
 	}
 

@@ -49,12 +49,12 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	}
 
 	for name, st := range map[string]*attest.Statement{"older": of(first), "contradicting": contradicting} {
-		if v := a.validate(st); v.Result != gossip.Accept || v.Of != olderCertificates {
+		if v := a.validate(st); v.Result != gossip.Accept || v.RelayLimit != olderCertificates {
 			t.Errorf("validate(%s) = %+v, want it accepted among the older certificates", name, v)
 		}
 	}
 
-	if v := a.validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.Of != "b" {
+	if v := a.validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.RelayLimit != "b" {
 		t.Errorf("evidence: %+v", v)
 	}
 }

@@ -54,7 +54,7 @@ func (c *Cache) validate(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {
 	case attest.KindEvidence:
-		v.Of = st.Origin
+		v.RelayLimit = st.Origin
 	case attest.KindCertificate:
 		switch known := c.Newest(st.Origin); {
 		case known.Size < st.Checkpoint.Size:
@@ -62,7 +62,7 @@ func (c *Cache) validate(st *attest.Statement) gossip.Validation {
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
 			v.Result = gossip.Ignore
 		default:
-			v.Of = olderCertificates
+			v.RelayLimit = olderCertificates
 		}
 	}
 

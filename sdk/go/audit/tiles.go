@@ -163,8 +163,8 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 }
 
 // ParseEntry is [fsm.ParseEntry] with an error that wraps [ErrNotValid].
-func ParseEntry(text []byte) (*fsm.Entry, error) {
-	e, err := fsm.ParseEntry(text)
+func ParseEntry(data []byte) (*fsm.Entry, error) {
+	e, err := fsm.ParseEntry(data)
 	if err != nil {
 		return nil, notValid("%w", err)
 	}

@@ -84,23 +84,23 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func (b *Batch) addText(ctx context.Context, text []byte) error {
-	if text[0] != '{' {
+func (b *Batch) addText(ctx context.Context, data []byte) error {
+	if data[0] != '{' {
 		return errors.New("it is not an object: give one JSON object a line, not a list")
 	}
 
 	var form map[string]json.RawMessage
-	if err := json.Unmarshal(text, &form); err != nil {
+	if err := json.Unmarshal(data, &form); err != nil {
 		return err
 	}
 	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with texts beside it
-		return b.AddSigned(ctx, text)
+		return b.AddSigned(ctx, data)
 	}
 	if form["action"] == nil {
 		return ErrNoProof
 	}
 
-	p, err := client.ParsePayload(text)
+	p, err := client.ParsePayload(data)
 	if err != nil {
 		return err
 	}

@@ -52,22 +52,22 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 // Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of
 // the bundle is valid. If the bundle is not valid, or its entry is of a federation below the trusted one, the error
 // matches [ErrNotValid].
-func (t *Trust) Verify(text []byte) (*Report, error) {
-	return t.VerifyOf(text, "")
+func (t *Trust) Verify(data []byte) (*Report, error) {
+	return t.VerifyOf(data, "")
 }
 
 // VerifyOf is like [Trust.Verify], but accepts only an entry of one ledger, such as "world/a > acme > acme/eu".
 // A federation below the trusted one has its own rules and agents, so never take the ledger's name from the bundle.
-func (t *Trust) VerifyOf(text []byte, ledger string) (*Report, error) {
-	v := certificate.VerifyBundleOf(text, t.document, ledger)
+func (t *Trust) VerifyOf(data []byte, ledger string) (*Report, error) {
+	v := certificate.VerifyBundleOf(data, t.document, ledger)
 	err := v.Err()
 	return v, err
 }
 
 // DocumentVersion returns the version of doc's federation that a bundle names. It verifies nothing. known is false if
 // it names none.
-func DocumentVersion(text []byte, doc *federation.Document) (version int64, known bool) {
-	b, err := certificate.ParseBundle(text)
+func DocumentVersion(data []byte, doc *federation.Document) (version int64, known bool) {
+	b, err := certificate.ParseBundle(data)
 	if err != nil {
 		return 0, false
 	}

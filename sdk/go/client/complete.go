@@ -72,8 +72,8 @@ type Payload struct {
 }
 
 // ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
-func ParsePayload(text []byte) (*Payload, error) {
-	v, err := pci.Parse(text, pci.Limits{})
+func ParsePayload(data []byte) (*Payload, error) {
+	v, err := pci.Parse(data, pci.Limits{})
 	if err != nil {
 		return nil, fmt.Errorf("bare payload: %w", err)
 	}

@@ -106,13 +106,13 @@ func kindOf(name string) Kind {
 // The tool's input is read as strictly as a proof: repeated names and lone surrogates are errors. Every error matches
 // [ErrEvent]. The event is never nil and has what could be read, so the caller can still deny a tool call with an
 // invalid event.
-func ParseEvent(cli string, text []byte) (*Event, error) {
+func ParseEvent(cli string, data []byte) (*Event, error) {
 	e := &Event{CLI: cli, Kind: Other}
-	if len(text) > EventBytesMax {
+	if len(data) > EventBytesMax {
 		return e, fmt.Errorf("%w: it has more than %d bytes", ErrEvent, EventBytesMax)
 	}
 
-	m, err := strictjson.Object(text)
+	m, err := strictjson.Object(data)
 	if err == nil {
 		err = e.read(m)
 	}

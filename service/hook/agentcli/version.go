@@ -105,9 +105,9 @@ func versionOf(cli, path string) string {
 }
 
 // versionIn returns the version in a package.json if the package belongs to the CLI.
-func versionIn(text []byte, cli string) string {
+func versionIn(data []byte, cli string) string {
 	var p struct{ Name, Version string }
-	if json.Unmarshal(text, &p) != nil || !strings.Contains(p.Name, cli) || !versionForm.MatchString(p.Version) {
+	if json.Unmarshal(data, &p) != nil || !strings.Contains(p.Name, cli) || !versionForm.MatchString(p.Version) {
 		return ""
 	}
 	return p.Version

@@ -122,17 +122,17 @@ func (s *reader) begin(in value, key string) *call {
 }
 
 // setArguments takes a whole form of the arguments.
-func (c *call) setArguments(text []byte) {
+func (c *call) setArguments(data []byte) {
 	if !c.differs && len(c.Arguments) > 0 {
-		c.differs = !bytes.Equal(compact(c.Arguments), compact(text))
+		c.differs = !bytes.Equal(compact(c.Arguments), compact(data))
 	}
-	c.Arguments = text
+	c.Arguments = data
 }
 
-func compact(text []byte) []byte {
+func compact(data []byte) []byte {
 	var out bytes.Buffer
-	if json.Compact(&out, text) != nil {
-		return text
+	if json.Compact(&out, data) != nil {
+		return data
 	}
 	return out.Bytes()
 }

@@ -33,9 +33,9 @@ type member struct {
 }
 
 // parse checks the syntax of a document, which must be an object.
-func parse(text []byte) value {
+func parse(data []byte) value {
 	doc := value{fault: new(error)}
-	doc = doc.child(bytes.Trim(text, " \t\r\n"))
+	doc = doc.child(bytes.Trim(data, " \t\r\n"))
 	doc.require(doc.is('{'), "it is not a JSON object")
 	return doc
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // Parts yields the parts of the conversation as JSON, each with a name by which a person can find it.
-func (r *Request) Parts(yield func(name string, text []byte) bool) {
+func (r *Request) Parts(yield func(name string, data []byte) bool) {
 	own := readHead(r.API, r.Body) // a fault must not change the request
 	for _, member := range []string{"system", "instructions"} {
 		if !yield("the system prompt", own.doc.get(member).raw) {

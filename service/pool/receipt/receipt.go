@@ -133,18 +133,18 @@ func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
 
 // Parse reads a receipt and verifies its signature. It accepts only the bytes that Sign returns, so a receipt has one
 // digest.
-func Parse(text []byte) (*Receipt, error) {
-	if len(text) > BytesMax {
+func Parse(data []byte) (*Receipt, error) {
+	if len(data) > BytesMax {
 		return nil, fmt.Errorf("a receipt has at most %d bytes", BytesMax)
 	}
 
 	r := &Receipt{}
-	if err := json.Unmarshal(text, r); err != nil {
+	if err := json.Unmarshal(data, r); err != nil {
 		return nil, fmt.Errorf("this is not a receipt: %w", err)
 	}
 
 	var key [ed25519.PublicKeySize]byte
-	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(text, r.encode(r.Signature)) ||
+	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(data, r.encode(r.Signature)) ||
 		!ed25519.Verify(key[:], append([]byte(domain), r.encode(nil)...), r.Signature) {
 		return nil, errors.New("the provider did not sign this receipt, or it was changed afterward")
 	}
