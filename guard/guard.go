@@ -164,6 +164,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 
 	places := place.New(home, project)
 	own := cmp.Or(place.Unix(call.Own), home+"/.bizra")
+	d.Avoid(own+"/calls.db", own+"/calls.db-shm")
 	places.AddOwn(own)
 	if target, ok := d.Resolve(own + "/."); ok {
 		places.AddOwn(target)

@@ -9,6 +9,7 @@ package disk
 import (
 	"debug/buildinfo"
 	"io"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -36,6 +37,7 @@ type Disk struct {
 	project      string
 	view         View
 	notLinks     map[string]bool // paths that Resolve has looked at
+	avoided      []string        // see [Disk.Avoid]
 }
 
 // mount is a mounted file system. A remote one may never answer.
@@ -91,6 +93,38 @@ func (d *Disk) native(p string) string {
 	return filepath.FromSlash(p)
 }
 
+// Avoid keeps the disk from opening some files, under any name. It is for the files of SQLite that this process uses:
+// closing a file ends all POSIX locks that the process has on it.
+func (d *Disk) Avoid(paths ...string) {
+	if d != nil {
+		d.avoided = append(d.avoided, paths...)
+	}
+}
+
+// mayOpen reports whether a file is safe to open. A named pipe is not, because it would block.
+func (d *Disk) mayOpen(file fs.FileInfo) bool {
+	isSame := func(p string) bool {
+		if !d.local(p) {
+			return false
+		}
+		avoided, err := os.Lstat(d.native(p))
+		return err == nil && os.SameFile(file, avoided)
+	}
+	return file.Mode().IsRegular() && !slices.ContainsFunc(d.avoided, isSame)
+}
+
+// open opens a file if that is safe. It follows links.
+func (d *Disk) open(p string) (*os.File, error) {
+	info, err := os.Stat(d.native(p))
+	if err != nil {
+		return nil, err
+	}
+	if !d.mayOpen(info) {
+		return nil, fs.ErrPermission
+	}
+	return os.Open(d.native(p))
+}
+
 // IsDir reports whether a path is a folder. ok is false if nothing exists there or the access is not allowed.
 func (d *Disk) IsDir(p string) (dir, ok bool) {
 	if dir, ok := d.laid(p); ok {
@@ -129,7 +163,7 @@ func (d *Disk) GoPackage(p string) string {
 	if !ok || !d.may(p) {
 		return ""
 	}
-	if info, err := os.Lstat(d.native(p)); err != nil || !info.Mode().IsRegular() {
+	if info, err := os.Lstat(d.native(p)); err != nil || !d.mayOpen(info) {
 		return ""
 	}
 
@@ -154,7 +188,7 @@ func (d *Disk) Read(p string) (string, bool) {
 	}
 
 	info, err := os.Lstat(d.native(p))
-	if err != nil || !info.Mode().IsRegular() || info.Size() > fileBytesMax {
+	if err != nil || !d.mayOpen(info) || info.Size() > fileBytesMax {
 		return "", false
 	}
 

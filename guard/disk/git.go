@@ -177,7 +177,7 @@ func (d *Disk) repository(dir string) *repository {
 	}
 
 	info, err := os.Lstat(d.native(repo.git + "/index"))
-	if err != nil || !info.Mode().IsRegular() || info.Size() > indexBytesMax {
+	if err != nil || !d.mayOpen(info) || info.Size() > indexBytesMax {
 		return nil
 	}
 
@@ -413,7 +413,7 @@ func (d *Disk) headTree(r *repository) []byte {
 // commit returns the text of a commit, or "" if it is not found or is stored as a delta.
 func (d *Disk) commit(r *repository, id []byte) string {
 	name := hex.EncodeToString(id)
-	if f, err := os.Open(d.native(r.common + "/objects/" + name[:2] + "/" + name[2:])); err == nil {
+	if f, err := d.open(r.common + "/objects/" + name[:2] + "/" + name[2:]); err == nil {
 		defer f.Close()
 		return inflate(f)
 	}
@@ -424,7 +424,7 @@ func (d *Disk) commit(r *repository, id []byte) string {
 		if !isIndex || !d.may(r.common+"/objects/pack") {
 			continue
 		}
-		if text := packed(d.native(r.common+"/objects/pack/"+base), id); text != "" {
+		if text := d.packed(r.common+"/objects/pack/"+base, id); text != "" {
 			return text
 		}
 	}
@@ -443,8 +443,8 @@ func inflate(from io.Reader) string {
 
 // packed returns the text of a commit in a pack. gitformat-pack(5) describes the pack's index: a table of 256 counts,
 // the sorted hashes, a checksum of four bytes for each, and the offsets.
-func packed(pack string, id []byte) string {
-	idx, err := os.Open(pack + ".idx") //nolint:gosec // in a folder that Disk.may allows
+func (d *Disk) packed(pack string, id []byte) string {
+	idx, err := d.open(pack + ".idx")
 	if err != nil {
 		return ""
 	}
@@ -478,16 +478,16 @@ func packed(pack string, id []byte) string {
 	}
 
 	offsetsAt := hashesAt + (hashBytes+4)*count(math.MaxUint8)
-	return packedAt(pack, word(offsetsAt+4*(from+int64(at))))
+	return d.packedAt(pack, word(offsetsAt+4*(from+int64(at))))
 }
 
 // packedAt returns the text of the commit at an offset of a pack. A header with its type and length precedes it.
-func packedAt(pack string, at int64) string {
+func (d *Disk) packedAt(pack string, at int64) string {
 	// With its highest bit set, the number points into a table of large offsets, which is not read.
 	if at>>31 != 0 {
 		return ""
 	}
-	f, err := os.Open(pack + ".pack") //nolint:gosec // in a folder that Disk.may allows
+	f, err := d.open(pack + ".pack")
 	if err != nil {
 		return ""
 	}
