@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"runtime"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -18,7 +19,8 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 )
 
-// Each column with the name of a type has that type as JSON.
+// Each column with the name of a type has that type as JSON. A file must have these statements byte for byte; see
+// [Tx.checkSchema].
 const schema = `
 CREATE TABLE log (position INTEGER PRIMARY KEY, line TEXT NOT NULL); -- position counts the bytes of all lines so far
 CREATE TABLE pending (record TEXT NOT NULL, session TEXT NOT NULL, key TEXT NOT NULL, call TEXT NOT NULL,
@@ -37,6 +39,8 @@ PRAGMA user_version = 1;`
 const (
 	schemaVersion = 1
 	suffixWAL     = "-wal"
+	suffixShared  = "-shm" // the index of the write-ahead log, as shared memory
+	suffixJournal = "-journal"
 
 	busyMillis = "5000" // how long a statement waits for the locks of SQLite
 	options    = "mode=rw&_pragma=busy_timeout(" + busyMillis + ")&_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)"
@@ -48,8 +52,8 @@ type conn struct {
 	*handle
 	cleanup runtime.Cleanup
 
-	usesWAL   bool
-	file, wal fs.FileInfo // as they were when it was opened; wal may be nil
+	usesWAL           bool
+	file, wal, shared fs.FileInfo // as they were when it was opened; wal and shared may be nil
 }
 
 type handle struct {
@@ -131,12 +135,16 @@ func numbered(args []any) []driver.NamedValue {
 }
 
 // isCurrent reports whether the connection's files still have their names. A deleted file would take records silently.
+// With a deleted index, this process and the next would overwrite each other's commits.
 func (c *conn) isCurrent(path string) bool {
 	isAt := func(opened fs.FileInfo, name string) bool {
 		now, err := os.Lstat(name)
 		return err == nil && os.SameFile(opened, now)
 	}
-	return isAt(c.file, path) && (!c.usesWAL || isAt(c.wal, path+suffixWAL))
+	if !c.usesWAL {
+		return isAt(c.file, path)
+	}
+	return isAt(c.file, path) && isAt(c.wal, path+suffixWAL) && isAt(c.shared, path+suffixShared)
 }
 
 func (s *Store) disconnect() {
@@ -149,6 +157,12 @@ func (s *Store) disconnect() {
 // connect makes s.conn a connection to the present file. The error matches [fs.ErrNotExist] if there is none.
 func (s *Store) connect() error {
 	path := s.path()
+
+	// SQLite would open a named pipe, and block until the agent CLI goes on without an answer.
+	if journal, err := os.Lstat(path + suffixJournal); err == nil && !journal.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file: delete it", File+suffixJournal)
+	}
+
 	if s.conn != nil && s.conn.isCurrent(path) {
 		return nil
 	}
@@ -173,6 +187,7 @@ func (s *Store) connect() error {
 
 	opened.file = file
 	opened.wal, _ = os.Lstat(path + suffixWAL) // without it, the next transaction connects again
+	opened.shared, _ = os.Lstat(path + suffixShared)
 	s.conn = opened
 	return nil
 }
@@ -198,6 +213,22 @@ func (c *conn) configure(sharedFolder bool) error {
 		tx.exec("PRAGMA synchronous = EXTRA")
 	}
 	return tx.err
+}
+
+// checkSchema fails the transaction if another program has changed the tables. A trigger could drop records silently.
+// Like a view, it could also run until the agent CLI goes on without an answer.
+func (tx *Tx) checkSchema() {
+	found := 0
+	allKnown := true
+	for r := range tx.rows("SELECT sql FROM sqlite_schema WHERE sql NOT GLOB 'CREATE TABLE sqlite_*'") {
+		found++
+		allKnown = allKnown && strings.Contains(schema, "\n"+r.text(0)+";")
+	}
+
+	unchanged := allKnown && found == strings.Count(schema, "\nCREATE ")
+	if tx.err == nil && !unchanged {
+		tx.err = fmt.Errorf("%w (its tables were changed)", ErrDamaged)
+	}
 }
 
 // connectToRead makes a connection for one reading, after [Store.connect] has failed. It needs no room on the disk.
@@ -234,7 +265,7 @@ func (s *Store) create() error {
 	}
 
 	// SQLite would apply the journals of a deleted store to the new one.
-	for _, suffix := range []string{suffixWAL, "-shm", "-journal"} {
+	for _, suffix := range []string{suffixWAL, suffixShared, suffixJournal} {
 		if err := durable.RemoveIfExists(s.path() + suffix); err != nil {
 			return err
 		}

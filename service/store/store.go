@@ -184,6 +184,7 @@ func (s *Store) transact(begin string, run func(*Tx) error) (*Tx, error) {
 	}()
 
 	tx.exec(begin)
+	tx.checkSchema()
 	err := run(tx)
 	if err == nil {
 		tx.exec("COMMIT")
@@ -237,7 +238,7 @@ func syncFile(path string) error {
 func Repair(dir string) (loss string, err error) {
 	s := New(dir)
 	var verdict string
-	err = s.View(func(tx *Tx) { verdict = tx.first("PRAGMA quick_check(1)").text(0) })
+	err = s.View(func(tx *Tx) { verdict = tx.first("PRAGMA integrity_check(1)").text(0) })
 	s.Close()
 
 	damaged := errors.Is(err, ErrDamaged) || (err == nil && verdict != "ok")
