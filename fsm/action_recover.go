@@ -53,7 +53,7 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 	a.adopt.abandons = &abandonment{survivor: survivor, entries: entries, root: root, kept: kept}
 }
 
-// checkAbandoned denies to continue with a ledger other than the one that the operator has seen. The denial makes no
+// checkAbandoned denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
 // entry, because an entry would change that ledger.
 func (m *Machine) checkAbandoned(a *abandonment) error {
 	root, err := m.log.Root()

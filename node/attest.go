@@ -266,13 +266,13 @@ func (n *Node) startGossip() (err error) {
 		Gossip:       router,
 		Name:         n.Name(),
 		Version:      n.cfg.Version,
-		Entries:      func() uint64 { return uint64(n.feed.Size()) },
+		Entries:      func() uint64 { return uint64(n.feed.Size()) }, //nolint:gosec // a size is never negative
 		Leading:      n.leads,
 		StateVersion: n.versions.OfRegion,
 		Verify:       n.cfg.Memo.Verify,
 		Metrics:      n.registry,
 		Logger:       n.log,
-	}) //nolint:gosec // a size is never negative
+	})
 	if err != nil {
 		return err
 	}

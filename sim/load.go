@@ -246,7 +246,7 @@ func (r *loadRun) readLedgers(w *World) (err error) {
 		}
 	}
 
-	r.EntryBytes = r.EntryBytes / entries
-	r.CertificateBytes = r.CertificateBytes / certificates
+	r.EntryBytes /= entries
+	r.CertificateBytes /= certificates
 	return nil
 }

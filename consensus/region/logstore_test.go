@@ -184,6 +184,6 @@ func TestStoredTellsOfCommands(t *testing.T) {
 	}
 
 	if !slices.Equal(told, []bool{false, false, true}) {
-		t.Errorf("stored was called with %v, want false, false, true", told)
+		t.Errorf("stored was called with %v, want false twice and then true", told)
 	}
 }

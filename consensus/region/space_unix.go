@@ -17,7 +17,7 @@ func FreeSpace(dir string) (Space, error) {
 	}
 
 	free := uint64(st.Bavail) //nolint:unconvert // the type differs between systems; never negative
-	size := uint64(st.Bsize)  //nolint:gosec,unconvert // the type differs between systems; never negative
+	size := uint64(st.Bsize)  //nolint:gosec // the type differs between systems; never negative
 	s := Space{Bytes: math.MaxInt64, Files: math.MaxInt64}
 	if size == 0 || free <= math.MaxInt64/size {
 		s.Bytes = int64(free * size) //nolint:gosec // bounded above

@@ -538,7 +538,7 @@ func decodeEscape(text string) (decoded string, size int) {
 		return text[:1], 1
 	case '0', '1', '2', '3', '4', '5', '6', '7':
 		code, digits = number(text, 3, 8)
-		return string(rune(code)), digits
+		return string(rune(code)), digits //nolint:gosec // at most three octal digits
 	case 'x':
 		code, digits = number(text[1:], 2, 16)
 	case 'u':

@@ -197,8 +197,10 @@ func (v view) chainOf(
 	name, note, ok := fsm.ReadAnchor(e)
 	c, err := fsm.UnverifiedCheckpoint(note)
 	anchorsChild := ok && err == nil && name == child
+
+	// A child that has named a wrong index gets nothing. That is no fault of this node.
 	if !anchorsChild || c.Origin != last.Origin || c.Size <= have {
-		return nil, nil //nolint:nilerr // the child has named a wrong index
+		return nil, nil
 	}
 
 	b, err := standing.Bundle(v.View, newest)

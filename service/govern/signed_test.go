@@ -124,7 +124,7 @@ func TestOlderSignaturesDoNotCount(t *testing.T) {
 		t.Error("the home's older files are in force")
 	}
 
-	succeed(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local/state/bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
+	succeed(t, os.WriteFile(filepath.Join(os.Getenv("HOME"), ".local", "state", "bizra", homefile.ShortDigest([]byte(h.Dir))+".json"), signed, homefile.FileMode), h.Reload()) // like a service, h has seen the newer ones
 	if h.Config.Mode != settings.Enforce || !denies(t, h) {
 		t.Error("two older copies are in force")
 	}

@@ -93,6 +93,7 @@ func (p *Policy) lacks(other *Policy) (names []string) {
 	return append(names, LiftedLimits(other.Spending, p.Spending)...)
 }
 
+// SameMatch reports whether two matches name the same effects, in any order.
 func SameMatch(a, b effect.Match) bool {
 	sameFlags := a.Whole == b.Whole && a.Lost == b.Lost
 	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)

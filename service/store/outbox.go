@@ -59,12 +59,12 @@ func (tx *Tx) SpentOn(day string) budget.Amount {
 
 // ReplaceItem changes an item, but not its steps.
 func (tx *Tx) ReplaceItem(item *Item) {
-	tx.exec("UPDATE outbox SET agent = ?, item = ? WHERE seq = ?", item.Agent, item.withoutSteps(), int64(item.Seq))
+	tx.exec("UPDATE outbox SET agent = ?, item = ? WHERE seq = ?", item.Agent, item.withoutSteps(), int64(item.Seq)) //nolint:gosec // a rowid
 }
 
 // DeleteItem deletes an item that the ledger has.
 func (tx *Tx) DeleteItem(seq uint64) {
-	tx.exec("DELETE FROM outbox WHERE seq = ?", int64(seq))
+	tx.exec("DELETE FROM outbox WHERE seq = ?", int64(seq)) //nolint:gosec // a rowid
 	tx.setState(stateUnscrubbed, true)
 }
 
@@ -94,7 +94,7 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 			// An item that somebody has damaged still has these columns, which are enough for a stand-in.
 			item := &Item{}
 			r.decode(3, item)
-			item.Seq = uint64(r.number(0))
+			item.Seq = uint64(r.number(0)) //nolint:gosec // a rowid
 			item.Agent = r.text(1)
 			item.Session = r.text(2)
 			if !yield(item) {
@@ -107,7 +107,7 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 // ReadSteps adds its steps to an item, and returns their size in bytes. If this program cannot use them, it sets
 // [Item.Unreadable] instead.
 func (tx *Tx) ReadSteps(item *Item) (size int) {
-	found := tx.first("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq))
+	found := tx.first("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq)) //nolint:gosec // a rowid
 	if item.Version != ItemVersion || !found.decode(0, &item.Steps) {
 		item.Steps = nil
 		item.Unreadable = found.text(0)

@@ -11,7 +11,7 @@ func isShared(dir string) bool {
 		return false
 	}
 
-	switch uint32(disk.Type) {
+	switch uint32(disk.Type) { //nolint:gosec // the magic numbers have 32 bits
 	case unix.NFS_SUPER_MAGIC, unix.SMB_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.V9FS_MAGIC,
 		unix.FUSE_SUPER_MAGIC, unix.CEPH_SUPER_MAGIC, unix.AFS_SUPER_MAGIC, virtualBox, lustre, gpfs:
 		return true

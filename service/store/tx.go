@@ -79,7 +79,7 @@ func (r row) text(column int) (text string) {
 	return text
 }
 
-func (r row) number(column int) (number int64) {
+func (r row) number(column int) (number int64) { //nolint:unparam // like text and decode
 	if r != nil {
 		number, _ = r[column].(int64)
 	}

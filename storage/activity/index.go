@@ -224,7 +224,7 @@ func (x *Index) connect(ctx context.Context) error {
 			return err
 		}
 		if tables == 0 {
-			statements := entrySchema + traceSchema + modelSchema + fmt.Sprintf(schema, formVersion)
+			statements := entrySchema + traceSchema + modelSchema + fmt.Sprintf(schema, formVersion) //nolint:gosec // constants
 			if _, err := x.write.ExecContext(ctx, statements); err != nil {
 				return err
 			}

@@ -75,10 +75,9 @@ def test_digest_of_a_text_is_that_of_the_guide() -> None:
 
 
 def test_words_of_effects_are_those_of_the_region() -> None:
-    source = (ROOT / "fsm/effect/effect.go").read_text()
-    for member, name in ("does", "verbs"), ("what", "things"), ("where", "places"):
-        (words,) = re.findall(name + r" += \[\.\.\.\]string\{(.*?)\}", source, re.DOTALL)
-        assert _forms._EFFECT[member] == "|".join(re.findall(r'"(\w+)"', words))
+    source = (ROOT / "fsm/effect/vocabulary.go").read_text()
+    for field, go_type in ("does", "Verb"), ("what", "Thing"), ("where", "Place"):
+        assert _forms._EFFECT[field] == "|".join(re.findall(go_type + r' = "(\w+)"', source))
 
 
 def test_record_says_what_is_proven() -> None:

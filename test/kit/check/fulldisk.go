@@ -16,7 +16,7 @@ func LimitFiles(t *testing.T, size int64) (makeRoom func()) {
 		t.Fatal(err)
 	}
 
-	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: uint64(size), Max: usual.Max}); err != nil {
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: uint64(size), Max: usual.Max}); err != nil { //nolint:gosec // a size
 		t.Fatal(err)
 	}
 
@@ -36,7 +36,7 @@ func InOwnProcess(t *testing.T) bool {
 		return true
 	}
 
-	again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	again := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$") //nolint:gosec // this test
 	again.Env = append(os.Environ(), variable+"=1")
 	if out, err := again.CombinedOutput(); err != nil {
 		t.Errorf("in its own process, the test ends with %v:\n%s", err, out)
