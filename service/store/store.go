@@ -206,8 +206,15 @@ func (s *Store) sync(number uint64) error {
 	defer s.syncMu.Unlock()
 
 	if number > s.synced {
+		lastFailed := s.syncErr != nil && s.failed == s.synced
 		s.synced = s.commits.Load()
-		if err := syncFile(s.path() + suffixWAL); err != nil {
+
+		// A failed sync may have left a hole in the write-ahead log, and SQLite recovers no commit behind a hole.
+		err := syncFile(s.path() + suffixWAL)
+		if err == nil && lastFailed {
+			err = s.emptyWAL()
+		}
+		if err != nil {
 			s.failed = s.synced
 			s.syncErr = fmt.Errorf("%w: %w", ErrNotSynced, err)
 		}
@@ -219,6 +226,23 @@ func (s *Store) sync(number uint64) error {
 		return s.syncErr
 	}
 	return nil
+}
+
+// emptyWAL moves all commits from the write-ahead log into the database, and syncs that.
+func (s *Store) emptyWAL() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err := s.connect(); err != nil {
+		return err
+	}
+
+	tx := &Tx{conn: s.conn}
+	blocked := tx.first("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
+	if blocked {
+		return errors.New("another program uses " + s.path())
+	}
+	return tx.err
 }
 
 // syncFile ignores a missing file, because the last connection deletes the write-ahead log after a checkpoint.

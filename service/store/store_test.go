@@ -267,3 +267,21 @@ func TestRecordsJoinLinesOfSeveralPages(t *testing.T) {
 		t.Errorf("command, first proof and number of proofs are %v, want %v", got, want)
 	}
 }
+
+func TestNoCommitDependsOnALogWhoseSyncFailed(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	addDurably := func(tx *Tx) error {
+		tx.Sync()
+		return addItem(tx)
+	}
+	succeed(t, s.Update(t.Context(), addDurably))
+	s.failed = s.synced
+	s.syncErr = ErrNotSynced
+
+	succeed(t, s.Update(t.Context(), addDurably))
+	log, err := os.ReadFile(s.path() + suffixWAL)
+	if err != nil || len(log) > 0 {
+		t.Errorf("after a failed sync and a commit, the write-ahead log has %d bytes (%v), want none", len(log), err)
+	}
+	wantItems(t, s, 2)
+}
