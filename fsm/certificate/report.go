@@ -118,7 +118,7 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	checks.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", keys,
 		checks.certificate)
 
-	checks.step("inclusion", "the entry's leaf hash and the path from it", "the attested root of the ledger",
+	checks.step("inclusion", "the entry's leaf hash and the path from it", "the certificate's root of the ledger",
 		checks.inclusion)
 	checks.step("entry", "the region, index and time in the entry",
 		"the certificate's origin line and time, and the position in the tree", checks.entry)
@@ -129,7 +129,7 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	}
 	if checks.bundle.State != nil {
 		checks.step("state", "the session's state after the entry, and that no later entry changed it",
-			"the attested state commitment", checks.state)
+			"the certificate's state commitment", checks.state)
 	}
 	if len(checks.bundle.Anchors) > 0 || expected != "" {
 		checks.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"),
