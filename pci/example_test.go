@@ -89,6 +89,6 @@ func ExampleParse() {
 	value, err := pci.Parse([]byte(`{"é": 1.50, "a": [1e3]}`), pci.Limits{})
 	fmt.Println(string(value.AppendCanonical(nil)), err)
 	// Output:
-	// REJECT_SCHEMA: byte 15: the object that ends here has two members "a"
+	// REJECT_SCHEMA: byte 15: the object that ends here has two fields "a"
 	// {"a":[1e3],"\u00e9":1.50} <nil>
 }
