@@ -31,10 +31,10 @@ func main() {
 // exits.
 func beServer(args []string) bool {
 	commands := map[string]func(args []string) error{
-		memberCommand: beMember,
-		boundCommand: beBound,
+		memberCommand:  beMember,
+		boundCommand:   beBound,
 		tesseraCommand: beTessera,
-		cometCommand: beValidator,
+		cometCommand:   beValidator,
 	}
 	if len(args) == 0 || commands[args[0]] == nil {
 		return false

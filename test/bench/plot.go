@@ -8,12 +8,12 @@ import (
 
 // The area of the curves in the picture, in pixels, and the range of its logarithmic axis.
 const (
-	plotLeft = 70.0
-	plotRight = 700.0
-	plotTop = 60.0
-	plotBottom = 350.0
-	plotDecades         = 3
-	plotMillisMin       = 0.5
+	plotLeft      = 70.0
+	plotRight     = 700.0
+	plotTop       = 60.0
+	plotBottom    = 350.0
+	plotDecades   = 3
+	plotMillisMin = 0.5
 )
 
 // curve shows how one system behaves as clients are added.

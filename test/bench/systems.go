@@ -41,18 +41,18 @@ func (b *bench) entrants() []*entrant {
 			},
 			workload: fmt.Sprintf("puts of %d bytes under new keys. A request with several is one transaction.",
 				putBytes),
-			promise: "two of three members have synced the value to disk. Members trust each other, "+
+			promise: "two of three members have synced the value to disk. Members trust each other, " +
 				"and nobody can prove later what was stored.",
 		})
 	}
 
 	if b.options.tessera && isPlain {
 		all = append(all, &entrant{
-			name: "tessera",
+			name:     "tessera",
 			busyOnly: true,
 			start:    func(ctx context.Context, dir string) (system, error) { return startTessera(ctx, b.region, dir) },
 			workload: "proofs like those of bizra, signed before the clock starts.",
-			promise: "one process has added the entry to the Merkle tree and synced it to its disk. "+
+			promise: "one process has added the entry to the Merkle tree and synced it to its disk. " +
 				"No other disk has it. The signed checkpoint " +
 				"that makes it verifiable follows about a second later. Tessera does not check what an entry says.",
 		})
@@ -60,11 +60,11 @@ func (b *bench) entrants() []*entrant {
 
 	if b.options.comet && isPlain {
 		all = append(all, &entrant{
-			name: "cometbft",
+			name:     "cometbft",
 			busyOnly: true,
 			start:    func(ctx context.Context, dir string) (system, error) { return startComet(ctx, dir) },
 			workload: fmt.Sprintf("unsigned transactions with a value of %d bytes.", transactionBytes),
-			promise: "three of four validators have synced and signed the block with the transaction, "+
+			promise: "three of four validators have synced and signed the block with the transaction, " +
 				"so the chain stays correct if one of them lies. " +
 				"The example application checks a transaction's form, but not who sent it.",
 		})
@@ -74,22 +74,22 @@ func (b *bench) entrants() []*entrant {
 		&entrant{
 			name:  "bizra",
 			start: func(context.Context, string) (system, error) { return b.region, nil },
-			workload: workload.Description + " The constitution is the default one, and every receipt is checked for "+
+			workload: workload.Description + " The constitution is the default one, and every receipt is checked for " +
 				"FATE's verdict. Clients sign a step " +
-				"just before they send it, so rates and latencies include signing it and decoding its receipt. "+
-					"Sessions are opened before the clock starts. " +
-				"In the loads \"in batches\", a request is a chain of steps of one session; "+
-					"in the others it has one step of each session.",
-			promise: "two of three voters have synced the proof to disk, its signature is valid, "+
+				"just before they send it, so rates and latencies include signing it and decoding its receipt. " +
+				"Sessions are opened before the clock starts. " +
+				"In the loads \"in batches\", a request is a chain of steps of one session; " +
+				"in the others it has one step of each session.",
+			promise: "two of three voters have synced the proof to disk, its signature is valid, " +
 				"and the constitution allows it. Voters of a region trust each other. " +
 				"In a federation other regions check the ledger afterward.",
 		})
 	if b.options.bound && isPlain {
 		all = append(all, &entrant{
-			name:     "bound",
-			workload: "proofs like those of bizra, signed before the clock starts. "+
+			name: "bound",
+			workload: "proofs like those of bizra, signed before the clock starts. " +
 				"The server only decodes them and verifies the signatures.",
-			start:    func(ctx context.Context, dir string) (system, error) { return startBound(ctx, b.region, dir) },
+			start: func(ctx context.Context, dir string) (system, error) { return startBound(ctx, b.region, dir) },
 		})
 	}
 
