@@ -156,7 +156,8 @@ func (g *Governor) finish(
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
 
-	// The machine may have a new name by now. But only the agent that opened a session may continue it.
+	// The machine may have a new name by now. But a call that used an approval keeps the old one: its first step has
+	// opened a session in the ledger, and only the agent that opened a session may continue it.
 	item := pending.item(store.ItemCall, steps...)
 	if !pending.usedApproval() {
 		item.Agent = settings.RenamedAgent(item.Agent, g.Config.Name)

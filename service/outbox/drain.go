@@ -205,7 +205,8 @@ func (sub *submitter) gather(tx *store.Tx) batch {
 		return !tx.HasItems(queue.agent, session)
 	})
 
-	// The items of other agents may have kept this attempt going until a pause is over.
+	// The items of other agents may have kept this attempt going until a pause is over. A forced attempt keeps its own
+	// pauses even then: it ignores stored pauses and final refusals, so it would submit the refused items again.
 	maps.DeleteFunc(sub.paused, func(_ string, pause *pausedError) bool {
 		return !sub.force && time.Now().After(pause.until)
 	})
@@ -215,6 +216,7 @@ func (sub *submitter) gather(tx *store.Tx) batch {
 	var pausedAgents []string
 	var soonest time.Time
 	for _, agent := range agents {
+		// The pause under "" holds back the items of all agents, and takes precedence over an agent's own.
 		pause := cmp.Or(sub.pauseFor("", next.pauses), sub.pauseFor(agent, next.pauses))
 		if pause == nil {
 			continue

@@ -269,6 +269,8 @@ func checkColumnStatistics(dataFile iceberg.DataFile, fields []iceberg.NestedFie
 func groupFits(footer *metadata.FileMetaData, group int, columns []span) bool {
 	chunks := footer.RowGroups[group].Columns
 	for c, s := range columns {
+		// An engine may skip rows by a Bloom filter, whose contents are not checked here. With a false one, engines
+		// would read different rows, so any filter is refused.
 		if len(chunks) != len(columns) || chunks[c].MetaData == nil || chunks[c].MetaData.BloomFilterOffset != nil {
 			return false
 		}
