@@ -228,6 +228,7 @@ func (n *Node) upstream() (from peer.ID, voter bool) {
 	return n.nearestVoter(), false
 }
 
+// startGossip starts the gossip router and what depends on it: certificates, patterns, and the liveness of nodes.
 func (n *Node) startGossip() (err error) {
 	doc := n.Document()
 	n.router, err = gossip.New(n.host, n.access, gossip.Config{
@@ -239,6 +240,7 @@ func (n *Node) startGossip() (err error) {
 	}
 
 	n.closers.Add(n.router.Close)
+
 	router := n.router
 	n.certificates.Handle(router, n.openStatement, n.attestationReceived)
 	n.patterns = patterns.New(patterns.Config{
@@ -278,6 +280,7 @@ func (n *Node) startGossip() (err error) {
 	}
 
 	n.closers.Add(n.liveness.Close)
+
 	router.Start()
 	n.liveness.Start()
 	n.patterns.Start()

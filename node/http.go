@@ -78,10 +78,12 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
 		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
+
 	var served sync.WaitGroup
 	serve := func(run func() error) {
 		served.Go(func() {
-			if err := run(); err != nil { // nil only after Shutdown
+			// A server returns nil only after Shutdown.
+			if err := run(); err != nil {
 				n.fail(err)
 			}
 		})
@@ -165,11 +167,13 @@ func (n *Node) startActivity() (*activity.Index, error) {
 
 	n.activity.Store(index)
 	var work sync.WaitGroup
-	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
+	// The wait ends, because n.ctx has ended before the closers run.
+	n.closers.Add(func() error { work.Wait(); return nil })
 	work.Go(func() {
 		last := ""
 		index.Follow(n.ctx, n.state, func(err error) {
-			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last { // it tries again every second
+			// Follow tries again every second, so an error is logged only when it changes.
+			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last {
 				last = text
 				n.log.Warn("the index of calls is behind the ledger", "error", err)
 			}

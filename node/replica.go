@@ -72,7 +72,8 @@ func (n *Node) newRegion() (*region.Region, error) {
 			return nil, err
 		}
 		if d := n.attest.Load(); d != nil {
-			d.Restored() // the state comes from a snapshot
+			// The state comes from a snapshot.
+			d.Restored()
 		}
 		return o, nil
 	}
@@ -340,6 +341,8 @@ func (n *Node) nearestVoter() peer.ID {
 	return ""
 }
 
+// startMember opens the state of a node that does not vote, and follows the region's ledger until n.stopMember is
+// called.
 func (n *Node) startMember() error {
 	ctx, cancel := context.WithCancel(n.ctx)
 	dir := n.home.Path(home.FolderFollow)

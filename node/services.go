@@ -73,6 +73,7 @@ func (n *Node) startServices() (err error) {
 	}
 
 	n.closers.Add(srv.Close)
+
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
 		Host:    n.host,
@@ -83,6 +84,7 @@ func (n *Node) startServices() (err error) {
 		Metrics: n.registry,
 		Logger:  n.log,
 	}).Close)
+
 	n.queue = submit.New(submit.Config{
 		Host:       n.host,
 		Access:     n.access,
@@ -96,8 +98,8 @@ func (n *Node) startServices() (err error) {
 		Permit:     n.permit(),
 		Pace:       n.pace,
 	})
-
 	n.closers.Add(n.queue.Close)
+
 	n.reads = &read.Reader{
 		Host:         n.host,
 		State:        n.state,

@@ -270,6 +270,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 		return nil
 	})
 	s.recording.Store(true)
+
 	s.run(func(ctx context.Context) error {
 		err := calllog.Export(ctx, s.index, governor, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})
 		if err != nil && ctx.Err() == nil {

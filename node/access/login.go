@@ -237,12 +237,15 @@ func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
 	l.enter(w, r, text, personRemember, next)
 }
 
+// exchange trades the code in the provider's callback for a session, and returns the page where the login began. The
+// error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
 func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		return id, "", err
 	}
 
+	// The state must be the one in this browser's cookie, so that nobody can have another person finish a login.
 	var in login
 	cookie, err := r.Cookie(cookieLogin)
 	if err == nil {
@@ -251,6 +254,7 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 	if err != nil || r.FormValue("state") != in.State {
 		return id, "", errors.New("this login began in another browser, or more than ten minutes ago")
 	}
+
 	if fault := r.FormValue("error"); fault == "server_error" || fault == "temporarily_unavailable" {
 		return id, "", fmt.Errorf("%w: %s", ErrProvider, fault)
 	}
@@ -275,7 +279,9 @@ func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
 	if err != nil || token.Nonce != in.Nonce {
 		return id, "", errors.Join(errors.New("the provider's token is not valid"), err)
 	}
-	if endpoints.op.UserInfoEndpoint() != "" { // many providers have the missing claims there
+
+	// Many providers leave claims out of the token, and have them in the user's data.
+	if endpoints.op.UserInfoEndpoint() != "" {
 		info, err := endpoints.op.UserInfo(ctx, oauth2.StaticTokenSource(t))
 		if err == nil && info.Subject != token.Subject {
 			err = errors.New("they belong to another user")

@@ -130,6 +130,8 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 	conn.Client = r.clients[r.at].WithToken(token)
 	r.conn = conn
 	r.update(func(s *Status) { s.Parent.Origin = origin })
+
+	// Even a refusal names the version that the parent has, and sending the later documents may end the refusal.
 	link, err := r.ask(ctx, client.LinkQuery{})
 	if link.Document > 0 && link.Document < doc.Version {
 		if err := r.adopt(ctx, link.Document); err != nil {
@@ -137,7 +139,6 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		}
 		link, err = r.ask(ctx, client.LinkQuery{})
 	}
-
 	if err != nil {
 		return err
 	}
@@ -147,6 +148,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		return fmt.Errorf("the parent has version %d of this federation's document, but this region has version %d",
 			conn.document, doc.Version)
 	}
+
 	continuesAnchor := func(v *fsm.View) error { return checkLast(v, doc.Origin(conn.Region), &link.Anchor) }
 	if err := fsm.WithView(r.cfg.State, continuesAnchor); err != nil {
 		return err
@@ -238,6 +240,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 				"this ledger does not have the documents that the parent lacks: another region must send them")
 		}
 
+		// The list has the newest first, so its last document names the one that the parent has.
 		next, err := federation.Parse(list[len(list)-1].Document)
 		if err == nil {
 			known, err = v.DocumentText(next.Previous)

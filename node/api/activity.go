@@ -102,7 +102,6 @@ func (s *Server) withIndex(
 		case errors.Is(err, activity.ErrDamaged):
 			err = &Unavailable{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
-
 		if err != nil {
 			return nil, err
 		}

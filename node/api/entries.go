@@ -214,6 +214,7 @@ func textOf(v pci.Value) string {
 }
 
 // entryOf returns an entry as the sender of a request may see it.
+// Only those who may read the entry get the texts that the agent sent.
 func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.Entry {
 	shown := activity.Keys(entry)
 	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
@@ -226,6 +227,7 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 	receipt := v.ReceiptOf(entry)
 	shown.Receipt = receipt.Public(attested)
 	shown.Claims = &wire.Claims{SNR: entry.Envelope.Metadata.SNRScore, Ihsan: entry.Envelope.Metadata.IhsanScore}
+
 	if shown.Session != "" && shown.Action != action.SessionOpen {
 		for _, state := range data.At("via").Elems() {
 			shown.Via = append(shown.Via, state.String())

@@ -13,6 +13,7 @@ import (
 // ppm is the number of millionths in a percent.
 const ppm = 10_000
 
+// marketNow returns the state of the market, without the resources that have neither capacity nor issued units.
 func marketNow(v view, _ args) (*wire.Market, error) {
 	status, err := v.Market()
 	if errors.Is(err, fsm.ErrNotFound) {

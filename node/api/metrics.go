@@ -42,8 +42,10 @@ const (
 	turnedStreams     = "streams" // the same
 )
 
+// newMetrics creates and registers the metrics of one server.
 func newMetrics(registry prometheus.Registerer) (*metrics, error) {
-	s := instrument.New(nil, "bizra_http", nil) // registered below, because two servers must not share metrics
+	// The set has no registry. Its metrics are registered below, because two servers must not share them.
+	s := instrument.New(nil, "bizra_http", nil)
 	all := &metrics{
 		unrecorded: map[string]int64{},
 		requests:   s.Counters("requests_total", "Requests answered, by route and HTTP status.", "route", "status"),
@@ -68,10 +70,10 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 			"When bizra backup last reported a backup that is up to date; 0: not since the start."),
 	}
 
+	// Each known series starts at zero, or rate() would miss its first event.
 	for _, c := range pci.Codes() {
 		all.proofs.WithLabelValues(c.String())
 	}
-
 	all.proofs.WithLabelValues(undecided)
 	for _, limit := range []string{turnedRequests, turnedConnections, turnedBodies, turnedBundles, turnedRate} {
 		all.turned.WithLabelValues(limit)

@@ -42,6 +42,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.addLogin(mux); err != nil {
 		return err
 	}

@@ -75,6 +75,7 @@ func failed(err error) *failure {
 			"The region does not have this. If it is new, do not read it with consistency=stale, "+
 				"which can be behind. A proof that was denied before its scores were checked has no entry.")
 	}
+
 	if errors.Is(err, errNotAtRoot) {
 		return failf(http.StatusConflict,
 			"This is committed, but it has not reached the root of the tree yet. "+

@@ -126,6 +126,8 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 
 // sessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a later
 // one. With wait=root below a parent, it gets the last entry of this moment: see [view.rootBundle].
+//
+// Only the first look sets the goal. Otherwise a growing ledger would keep it ahead of the certificates.
 func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
 	asked := int64(-1)
 	last := int64(-1)

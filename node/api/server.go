@@ -56,6 +56,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	}
 
 	server := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
+
 	server.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
 	server.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies",
 		m.turned.WithLabelValues(turnedBodies))
@@ -63,6 +64,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	server.waits = newPlaces(m, turnedWaits, cfg.WaitsMax)
 	server.streams = newPlaces(m, turnedStreams, cfg.StreamsMax)
 	server.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
+
 	server.looking = make(chan struct{}, looksMax)
 	server.stopping = make(chan struct{})
 	server.stop = sync.OnceFunc(func() { close(server.stopping) })

@@ -105,7 +105,9 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 	if err != nil {
 		return nil, err
 	}
-	if first, err := v.Agent(prefix); err == nil { // the list begins after it
+
+	// The list begins after the prefix, so it lacks an agent with exactly that id.
+	if first, err := v.Agent(prefix); err == nil {
 		agents = append([]fsm.Agent{*first}, agents...)
 	}
 
@@ -131,7 +133,9 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 		if err != nil {
 			return nil, err
 		}
-		if s.Payer == a.Payer() { // otherwise it has spent nothing for this owner
+
+		// If the sums name another payer, the agent has spent nothing for this owner.
+		if s.Payer == a.Payer() {
 			shown := wire.AgentSpending{AgentID: a.ID, Last: daySpendingOf(s.Day)}
 			for _, session := range s.Sessions {
 				shown.Sessions = append(shown.Sessions, wire.SessionSpending{

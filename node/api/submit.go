@@ -129,11 +129,13 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 			release()
 		}
 	}
+
 	defer func() {
 		if err != nil {
 			give()
 		}
 	}()
+
 	for {
 		if len(body) == cap(body) {
 			grown := nextCapacity(int64(len(body)), r.ContentLength, limit)
@@ -359,6 +361,8 @@ func checkSecrets(envelope []byte) *pci.Reject {
 	return nil
 }
 
+// submitLines decides a batch with one envelope a line, and answers with one outcome a line, in the same order. An
+// invalid line does not keep the others from being decided.
 func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 	if n := bytes.Count(body, []byte{'\n'}); n > wire.BatchLinesMax+1 {
 		return nil, tooManyLines(n)
@@ -408,6 +412,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		s.metrics.proof(o)
 		s.writeOutcome(r.Context(), b, o, packed)
 	}
+
 	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}, nil
 }
 

@@ -184,7 +184,6 @@ func (v view) chainOf(
 			newest = max(newest, index)
 		}
 	}
-
 	if err != nil || newest < 0 {
 		return nil, err
 	}
@@ -212,7 +211,8 @@ func (v view) chainOf(
 	// gets no chain.
 	if chain, err := b.Chain().Extend(b.Entry); err == nil {
 		text, err1 := chain.Marshal()
-		sent, err2 := json.Marshal(json.RawMessage(text)) // it has six bytes for each "<"
+		// The limit applies to the chain as it is sent, where each "<" takes six bytes.
+		sent, err2 := json.Marshal(json.RawMessage(text))
 		if err1 == nil && err2 == nil && len(sent) <= certificate.BundleBytesMax {
 			return text, nil
 		}

@@ -69,6 +69,7 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 	consistency := a.consistency()
 	from := s.workView
 	for {
+		// The channel is taken before the read, so that no change after the read is missed.
 		changed := s.backend.Changed()
 		if err := s.findRoot(r.Context(), wanted); err != nil {
 			return nil, err

@@ -61,7 +61,9 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 		if rep != nil && rep.release != nil {
 			defer rep.release()
 		}
-		err = cmp.Or(held.check(), err) // the handler may have waited
+
+		// The handler may have waited, so the credential is checked again.
+		err = cmp.Or(held.check(), err)
 	}
 
 	if err != nil {
@@ -78,10 +80,13 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	if rep == nil {
 		return nil // the route has written the response
 	}
+
+	// A proxy's cache would give a public response to those without a credential.
 	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && held.held() {
 		rep.header = maps.Clone(rep.header)
-		rep.header["Cache-Control"] = "private" + rest // a proxy's cache would answer without a credential
+		rep.header["Cache-Control"] = "private" + rest
 	}
+
 	if len(rep.body) > leaseWriteBytes {
 		w = held
 	}

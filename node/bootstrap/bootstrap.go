@@ -109,6 +109,8 @@ func (s Shape) addTo(doc *federation.Document, generation int64, names []string)
 	return f, usage.Mark(doc.Check())
 }
 
+// newRegion returns a region for the federation document. It makes all of the region's keys, and adds its key files and
+// its voters' homes to f.
 func (f *Federation) newRegion(shape Shape, name string, generation int64) federation.Region {
 	addKey := func(dir, name string) federation.Key {
 		key := newKey()
@@ -130,7 +132,8 @@ func (f *Federation) newRegion(shape Shape, name string, generation int64) feder
 	for i := range shape.Operators {
 		file := name
 		if shape.Operators > 1 {
-			file = fmt.Sprintf("%s-%c", name, 'a'+i) // a letter, because nodes have numbers
+			// Operators get letters, because nodes have numbers.
+			file = fmt.Sprintf("%s-%c", name, 'a'+i)
 		}
 		region.Operators = append(region.Operators, addKey(DirOperators, file))
 	}

@@ -50,6 +50,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		TrailingEntries: o.trailingEntries,
 		SealInterval:    o.sealInterval,
 	}
+
 	if o.activity && cfg.HTTP != "" {
 		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	}
@@ -57,7 +58,9 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
+	// The option is in MiB, and 0 means no limit. The region takes bytes, and a negative number for no limit.
 	cfg.Raft.DiskFreeMin = cmp.Or(o.minFree<<20, -1)
+
 	if o.pin != "" {
 		if cfg.Pin, err = ParsePin(o.pin); err != nil {
 			return cfg, err

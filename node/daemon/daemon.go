@@ -119,6 +119,8 @@ func (o *Options) enrollment(cfg *node.Config) (join enroll.Config, err error) {
 	return join, nil
 }
 
+// joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no home, the node gets one in
+// the folder that homes returns.
 func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
 	join, err := d.started.enrollment(&cfg)
 	if err != nil {
@@ -135,6 +137,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		if cfg.Activity != "" {
 			cfg.Activity = filepath.Join(dir, home.FileActivity)
 		}
+
 		if len(cfg.Join) > 0 {
 			if err := enroll.Run(ctx, dir, join); err != nil {
 				return err
@@ -154,6 +157,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		d.Node, err = node.Start(ctx, cfg)
 		return err
 	}
+
 	if cfg.Home != "" {
 		return start(cfg.Home)
 	}

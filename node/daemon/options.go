@@ -147,6 +147,7 @@ func NewOptions() *Options {
 		"Raft log entries to keep behind a snapshot (default: 16384)")
 	flags.DurationVar(&opts.sealInterval, "seal-interval", 0, "time between seals while the ledger grows (default: 1s)")
 	flags.StringVar(&opts.cpuProfile, "cpu-profile", "", "write a CPU profile to this file when the node stops")
+
 	for _, name := range []string{"snapshot-entries", "trailing-entries", "seal-interval", "cpu-profile"} {
 		_ = flags.MarkHidden(name) // the flag was just added
 	}

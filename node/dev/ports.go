@@ -91,7 +91,9 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 
 	cfg.Listen = []string{at.Listen}
 	cfg.HTTP = at.HTTP
-	if !cfg.OnLoopback() { // a member reads every entry, so strangers may join only a federation of this machine
+
+	// A member reads every entry, so strangers may join only a federation of this machine.
+	if !cfg.OnLoopback() {
 		cfg.OpenMembership = nil
 	}
 
@@ -105,6 +107,7 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 		return nil, err
 	}
 
+	// The system may have chosen the ports, so those that the node really has are kept.
 	at.Listen, _, _ = strings.Cut(n.Addresses()[0], "/p2p/")
 
 	// A later start without an HTTP address must not open a port to other machines.

@@ -159,6 +159,7 @@ func (e example) runSession(
 	}, session.Terminated)
 }
 
+// take performs one step of an example: a trade, a merge, a rollback, or a call with its result.
 func (w *worker) take(ctx context.Context, planned step) error {
 	switch {
 	case planned.price > 0:
@@ -168,6 +169,7 @@ func (w *worker) take(ctx context.Context, planned step) error {
 	case planned.rollback != "":
 		return w.send(ctx, "", "rollback", map[string]any{"ancestor": w.good, "reason": planned.rollback})
 	case w.tips[planned.branch].Head == "":
+		// This is the first step on its branch, which begins at the tip of the main one.
 		w.tips[planned.branch] = w.tips[""]
 		if err := w.send(ctx, planned.branch, "branch", map[string]any{"name": planned.branch}); err != nil {
 			return err
@@ -180,7 +182,9 @@ func (w *worker) take(ctx context.Context, planned step) error {
 
 	took := periodic.Vary(planned.took)
 	meta := map[string]any{"description": "Records what came of the action."}
-	if planned.model != "" { // as a gateway records an answer
+
+	// A model's answer is recorded as a gateway would record it.
+	if planned.model != "" {
 		meta["inference"] = map[string]any{
 			"api":           "chat",
 			"model":         planned.model,
@@ -208,11 +212,13 @@ func (w *worker) take(ctx context.Context, planned step) error {
 		result["observation"] = 0
 		result["reason"] = planned.fails
 	}
+
 	if err := periodic.Sleep(ctx, took); err != nil {
 		return err
 	}
 
 	err := w.send(ctx, planned.branch, "transition", result)
+	// A later rollback returns to the last success on the main branch.
 	if planned.fails == "" && planned.branch == "" {
 		w.good = w.tips[""].Head
 	}

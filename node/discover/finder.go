@@ -294,7 +294,8 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 		err := results[id]
 		if !f.isVoter(id) {
 			f.book.Forget(id)
-			_ = f.host.Network().ClosePeer(id) // this ends the requests to a removed voter
+			// Closing the connection ends the requests to a removed voter.
+			_ = f.host.Network().ClosePeer(id)
 			if err == nil {
 				err = fmt.Errorf("%v %w", id, ErrNotVoter)
 			}
@@ -311,6 +312,8 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 	defer f.mu.Unlock()
 
 	rand.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] }) //nolint:gosec // spreads the clients over the voters
+
+	// The last of the list is used, so the voter in use goes there if it still answers.
 	if i := slices.Index(up, f.using); i >= 0 {
 		up = append(slices.Delete(up, i, i+1), f.using)
 	}
@@ -353,6 +356,7 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 	}
 
 	asking.Wait()
+
 	for i, id := range ids {
 		results[id] = errs[i]
 		if errs[i] == nil {

@@ -102,6 +102,7 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 	// peer. It can start without an answer.
 	held, _ := p2p.ParseInvitation(locked.Invitation) // zero if there is none
 	again := cfg.Token != nil && held.Token == cfg.Token.Public()
+
 	a := &applicant{Config: cfg, home: locked}
 	if a.host, err = cfg.NewHost(p2p.Config{Key: locked.NodeKey}); err != nil {
 		return err
@@ -118,6 +119,7 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		case err == nil || again:
 			return nil
 		case fresh && !a.spent && !errors.Is(err, errUndecided):
+			// The home is new and no proof was sent, so the ledger cannot name its key.
 			return errors.Join(err, locked.Discard())
 		case !errors.Is(err, errUndecided) || time.Now().After(deadline):
 			return err
@@ -141,6 +143,8 @@ type applicant struct {
 	spent bool // a proof was sent, so the ledger may name this node's key, which must then be kept
 }
 
+// try asks once for an invitation, and saves it in the home. The error matches errUndecided if another attempt may
+// succeed.
 func (a *applicant) try(ctx context.Context) error {
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
 		Addresses: a.Addresses,
@@ -149,7 +153,6 @@ func (a *applicant) try(ctx context.Context) error {
 		Once:      true,
 		Logger:    a.Log,
 	})
-
 	switch {
 	case errors.Is(err, p2p.ErrPin):
 		return fmt.Errorf("%w: this is another federation, or its document has changed; "+
@@ -191,6 +194,7 @@ func (a *applicant) try(ctx context.Context) error {
 		Enrolled: true,
 	}
 
+	// A home that renews its invitation keeps its identity.
 	return a.home.SaveMember(cmp.Or(a.home.Identity, who), doc, inv.Canonical())
 }
 

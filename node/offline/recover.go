@@ -179,6 +179,7 @@ func copyStore(from, to string) error {
 }
 
 // askNodes finds out which nodes of the region answer, and how many entries they have.
+// The error matches [ErrMajorityAlive] if the region needs no recovery.
 func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	var err error
 	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
@@ -186,6 +187,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	}
 
 	r.closers.Add(r.host.Close)
+
 	asker := voters.Asker{
 		Host:     r.host,
 		Region:   r.home.Identity.Region,
@@ -234,7 +236,8 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 
 	running := len(names)
 	if r.home.Votes() {
-		running++ // this node can be started too
+		// This node counts, because it can be started too.
+		running++
 	}
 	if 2*running > voters {
 		return fmt.Errorf("%w: %v answer, which makes %d of %d with this node. Start this node again: "+
@@ -424,6 +427,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err != nil {
 		return fmt.Errorf("recover the region: %w", err)
 	}
+
 	if r.texts != "" {
 		erasures, err := r.machine.Erasures(0)
 		if err == nil {
@@ -437,19 +441,25 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := r.machine.Close(); err != nil {
 		return err
 	}
+
 	stateConfig := fsm.Config{Region: r.Report.Region, Own: r.home.Document}
 	if err := fsm.Check(ctx, r.store, stateConfig, func(string, int64, int64) {}); err != nil {
 		return fmt.Errorf("recover the region: this disk is damaged: %w", err)
 	}
+
 	if err := errors.Join(r.store.Sync(), r.store.Close()); err != nil {
 		return err
 	}
 
-	r.closers = slices.Delete(r.closers, 2, 4) // machine and store
+	// The machine and the store are closed now, so their closers are dropped.
+	r.closers = slices.Delete(r.closers, 2, 4)
+
 	if r.home.Votes() {
 		return r.raft.Install(applied)
 	}
-	if next != nil { // the home already has the keys of this document
+
+	// The home already has the keys of this document.
+	if next != nil {
 		if err := r.home.SaveDocument(next); err != nil {
 			return err
 		}

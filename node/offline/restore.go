@@ -63,9 +63,12 @@ func Restore(
 		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
 			report.Region, dir, locked.Identity.Region)
 	}
+
 	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
 		return report, err
 	}
+
+	// The state gets its final name only now, so that no node starts with a part of it.
 	if err := os.Rename(locked.Path(home.FolderRestoring), locked.Path(home.FolderFollow)); err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}

@@ -120,6 +120,7 @@ func (r row) Why() string {
 
 type chip struct{ Text, Class string }
 
+// activity shows the calls that match the request's filters, and the details of one if the path names it.
 func (h *Handler) activity(req *request) (*content, error) {
 	filters, err := newFilter(req.URL.Query(), req.now, filterNames()...)
 	if err != nil {

@@ -106,6 +106,7 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 		a := newAsk(q, w)
 		switch {
 		case w.ID != id, w.Approved, w.Warning != "" && step != "deny":
+			// No step is shown for another call or an approved one. A call with a warning can only be denied.
 		case digest != "" && digest != w.Digest:
 			page.Fault = format.Capital(ErrChanged.Error()) + "."
 		default:
@@ -164,6 +165,7 @@ func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
 	return nil
 }
 
+// newAsk prepares a waiting call for the person who decides it. Its title names the most severe effect.
 func newAsk(req *request, waiting Waiting) ask {
 	question := ask{Waiting: waiting, Since: req.clock(waiting.At.Format(time.RFC3339)), Title: "Make a call"}
 	input := slices.Clone(waiting.Input)

@@ -34,6 +34,8 @@ func stepOf(span time.Duration) time.Duration {
 	return max(slotOfBar, (span/barsMax + slotOfBar - 1).Truncate(slotOfBar))
 }
 
+// newBars returns a chart with one bar for each step of time, in which the denied calls are marked. It returns nil if
+// fewer than barsMin steps have calls.
 func newBars(counts []client.CallCount, since, until time.Time, step time.Duration) *bars {
 	all := map[int]int64{}
 	stopped := map[int]int64{}
@@ -62,9 +64,10 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 		return nil
 	}
 
+	// The chart begins one step before the first call, or earlier: a few wide bars would look like many calls.
 	first = max(0, first-1)
 	if n-first < barsMax/4 {
-		first = max(0, n-barsMax/4) // a few wide bars would look like many calls
+		first = max(0, n-barsMax/4)
 	}
 
 	chart := &bars{
@@ -84,6 +87,8 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 		if all[i] == 0 {
 			continue
 		}
+
+		// Bars have a least height, so that a single call stays visible.
 		height := max(3, float64(barHeight-2)*float64(all[i])/float64(most))
 		add(i, height, "")
 		if stopped[i] > 0 {

@@ -29,6 +29,7 @@ func filterNames() []string {
 
 type filterError struct{ error }
 
+// newFilter reads the named filters and the cursor "before" from a query. An invalid value gives a filterError.
 func newFilter(values url.Values, now time.Time, names ...string) (*filter, error) {
 	filters := &filter{values: url.Values{}}
 	for _, name := range names {
@@ -38,6 +39,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	}
 
 	filters.shorthand(names)
+
 	get := filters.values.Get
 	filters.query = client.ActivityQuery{
 		Agent:    get("agent"),
@@ -50,6 +52,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Text:     get("text"),
 		Limit:    rowsMax,
 	}
+
 	if d := get("decision"); d != "" && !slices.Contains(client.CallDecisions(), d) {
 		return nil, filterError{
 			fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(client.CallDecisions(), ", ")),

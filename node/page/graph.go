@@ -82,6 +82,7 @@ type nearCall struct {
 	Here                          bool
 }
 
+// around returns a call with its neighbors in the session, as rows and as a graph.
 func (q *request) around(call *client.Call, filters *filter) (*nearCalls, error) {
 	if call.Session == "" {
 		return nil, nil //nolint:nilnil // a call without a session has no graph
@@ -107,6 +108,7 @@ func (q *request) around(call *client.Call, filters *filter) (*nearCalls, error)
 
 	calls := append(append(slices.Clone(before.Calls), after.Calls...), *call)
 	slices.SortFunc(calls, func(a, b client.Call) int { return cmp.Compare(a.Number, b.Number) })
+
 	near := &nearCalls{Graph: new(graph)}
 	if before.Next != 0 || after.Next != 0 {
 		near.Earlier = new(filter).with("/activity", "session", call.Session)
@@ -132,6 +134,7 @@ func (q *request) around(call *client.Call, filters *filter) (*nearCalls, error)
 			}[is.Decision],
 		}
 
+		// Subagents have the second lane. A call that did not run stands one lane further out, and is nobody's parent.
 		lane := 0
 		parent := last[is.Subagent]
 		if is.Subagent != "" {

@@ -73,6 +73,7 @@ func (r entryRow) Words() action.Words {
 	return info.Words
 }
 
+// ledger shows the entries that match the request's filters, and the details of one if the path names it.
 func (h *Handler) ledger(req *request) (*content, error) {
 	filters, err := newFilter(req.URL.Query(), req.now, "since", "until", "outcome", "gate", "agent", "action",
 		"session", "text")
@@ -80,7 +81,8 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		return nil, err
 	}
 	if filters.values.Has("text") {
-		filters.values.Set("text", filters.words()) // the search takes only whole words
+		// The search takes only whole words.
+		filters.values.Set("text", filters.words())
 	}
 
 	page := &ledgerPage{logPage: newLogPage("/ledger", filters, "gate", "session", "until"), Flags: req.logFlags}
@@ -133,6 +135,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 		filters.facet(page.Path, "agent", "Agent", choicesOf("Any agent", agents)...),
 		filters.facet(page.Path, "action", "Action", choicesOf("Any action", actions)...),
 	}
+
 	if len(page.Rows) > 0 && !filters.selective() {
 		h.addSeals(req, page.Rows)
 	}
@@ -169,6 +172,7 @@ func (h *Handler) countProofs(req *request, filters *filter, page *ledgerPage) e
 		refused[c.Gate] += c.Proofs
 	}
 
+	// Accepted proofs are counted under the empty gate.
 	page.Denied = page.Proofs - refused[""]
 	for code, n := range counts.Unrecorded {
 		if code == "REJECT_STATE_MISMATCH" {
@@ -199,6 +203,7 @@ func (h *Handler) countProofs(req *request, filters *filter, page *ledgerPage) e
 	}
 
 	page.DeniedLink = only.with(page.Path, "outcome", client.OutcomeDenied)
+
 	page.Region = req.state.Region
 	page.Alone = len(req.state.Regions) == 0
 	page.Open = max(req.state.Ledger.Size-req.state.Attestation.Attested, 0)

@@ -36,14 +36,18 @@ type giniChart struct {
 	Title, Text string
 }
 
+// market shows the region's licenses, holders and settlements, or that it has no market.
 func (h *Handler) market(req *request) (*content, error) {
 	ctx := req.Context()
 	region := h.cfg.Region
 	values := req.URL.Query()
-	from, _ := strconv.ParseInt(values.Get("from"), 10, 64) // anything but a number means the first page
+
+	// Anything but a number means the first page.
+	from, _ := strconv.ParseInt(values.Get("from"), 10, 64)
 	before, _ := strconv.ParseInt(values.Get("before"), 10, 64)
 	page := &marketPage{Zone: req.now.Location(), Paged: from > 0 || before > 0 || values.Get("after") != ""}
 	shown := &content{page: "market", title: "Market", data: page}
+
 	var err error
 	page.Market, err = region.Market(ctx)
 	if errors.Is(err, client.ErrNotFound) {
@@ -63,6 +67,7 @@ func (h *Handler) market(req *request) (*content, error) {
 		return nil, err
 	}
 
+	// The rest of the page is shown even if this search fails.
 	page.Denied, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, req.token)
 	if err != nil {
 		page.Fault = format.Capital(reasonOf(err))

@@ -44,6 +44,8 @@ type backendRow struct {
 	Here *Backend // nil unless this machine's gateway knows it
 }
 
+// models shows the use of models by tier, their audits, and what owners have spent. It leaves out the parts that the
+// user may not read.
 func (h *Handler) models(req *request) (_ *content, err error) {
 	page := &modelsPage{
 		request: req,

@@ -95,15 +95,19 @@ func (h *Handler) network(req *request) (*content, error) {
 	return shown, nil
 }
 
+// regionRow returns a region's row in the table of the network. Of several states, it shows the gravest.
 func (s *regionView) regionRow(n client.NetworkRegion) *regionRow {
 	row := &regionRow{NetworkRegion: n, RTT: millis(n.RTTMillis)}
-	if n.Voters > 0 { // a member knows only the sum of another region's nodes
+
+	// A member knows only the sum of another region's nodes, and so cannot tell how many of them are members.
+	if n.Voters > 0 {
 		row.Members = max(0, n.Alive-n.VotersAlive)
 	}
 	if n.Time != 0 {
 		row.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
 	}
 
+	// s.Regions has only the other regions. Evidence against this one is in its attestation.
 	status := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
 	if i := slices.IndexFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == n.Region }); i >= 0 {
 		status = &s.Regions[i]
@@ -273,6 +277,7 @@ func millis(ms float64) string {
 	return format.Duration(time.Duration(ms * float64(time.Millisecond)))
 }
 
+// addFigures adds the page's key numbers, each with a chart of the past hour.
 func (p *networkPage) addFigures(network *client.Network) {
 	add := func(name, value, note string, of func(*client.Sample) (y float64, measured bool)) *figure {
 		f := figure{name, value, note, theme.Chart{Label: name + " over the past hour"}}

@@ -111,8 +111,10 @@ func New(cfg Config) (*Handler, error) {
 	}
 
 	handler.load()
+
 	home := handler.ledger
-	if cfg.Calls != nil { // on a laptop, people come for the calls of their agents
+	// On a laptop, people come for the calls of their agents.
+	if cfg.Calls != nil {
 		home = handler.activity
 	}
 
@@ -153,6 +155,7 @@ func New(cfg Config) (*Handler, error) {
 
 	// Anybody may ask for static files, so no path below them leads to a page.
 	handler.mux.HandleFunc("GET /static/", http.NotFound)
+
 	handler.safe = http.NewCrossOriginProtection().Handler(handler.mux)
 	return handler, nil
 }

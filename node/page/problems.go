@@ -239,6 +239,8 @@ func (s *regionView) voterProblems() (list []Problem) {
 		fmt.Sprintf("Region %s continues with %d of %d voters.", s.Region, voters-len(silent), voters),
 		"Start " + names + " again, or replace " + plural(len(silent), "it", "them") + ".",
 	}
+
+	// The region needs a majority, so it can lose fewer than half of its voters.
 	if spare := (voters-1)/2 - len(silent); spare < 1 {
 		p.When = now
 		p.Text += " If one more stops, it records nothing."
@@ -256,12 +258,15 @@ func offset(d time.Duration) string {
 // federationProblems returns problems of other regions.
 func (s *regionView) federationProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
+
+	// Each of the first three problems concerns all other regions at once, so they are not listed one by one.
 	if s.Document.EndedBy > 0 {
 		add(now, "Region "+s.Region+" is no longer a part of the federation",
 			"The other regions have removed or replaced it, and no longer attest its calls.",
 			"Ask their operators. If a new region took its place, use its nodes.")
 		return list
 	}
+
 	if len(s.Regions) > 0 && !slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return !r.Denied }) {
 		add(today, "All other regions refuse "+s.Node,
 			"They have removed region "+s.Region+", or do not know this node yet. Its calls are recorded, "+

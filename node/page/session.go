@@ -118,12 +118,16 @@ type span struct {
 	UsedPercent, Edge float64
 }
 
+// session shows a page of a session's entries, oldest first, with their graph.
 func (h *Handler) session(req *request) (*content, error) {
 	id := sessionID(req.Request)
 	region := h.cfg.Region
 	query := client.EntryQuery{Session: id, OldestFirst: !req.URL.Query().Has("before"), Limit: stepsMax}
-	query.From, _ = strconv.ParseInt(req.FormValue("from"), 10, 64)     // 0 is the start
-	query.Before, _ = strconv.ParseInt(req.FormValue("before"), 10, 64) // 0 is the end
+
+	// Without a number, both are 0: for From that is the start, and for Before the end.
+	query.From, _ = strconv.ParseInt(req.FormValue("from"), 10, 64)
+	query.Before, _ = strconv.ParseInt(req.FormValue("before"), 10, 64)
+
 	found, err := region.ActiveSessions(req.Context(), id, 0, 1)
 	if err != nil || len(found.Sessions) == 0 || found.Sessions[0].ID != id {
 		return nil, cmp.Or(err, client.ErrNotFound)
@@ -152,6 +156,8 @@ func (h *Handler) session(req *request) (*content, error) {
 	}
 
 	page.Later = page.Total.Entries - page.Before.Entries - int64(len(entries))
+
+	// The next denial may be on another page, so it needs a search of its own.
 	if page.Paged() && page.Denied > 0 {
 		next, err := region.Entries(req.Context(), client.EntryQuery{
 			Session:     id,
@@ -169,6 +175,7 @@ func (h *Handler) session(req *request) (*content, error) {
 	}
 
 	page.Attested = req.state.err == nil && page.Last.Index < req.state.Attestation.Attested
+
 	page.arrange(entries)
 	page.measure()
 	page.summarize()
@@ -195,6 +202,8 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 		entry := &entries[i]
 		p.Withheld = p.Withheld || entry.Sent == nil
 		lane, from := lanes.Add(entry)
+
+		// Unless every entry is wanted, an entry may be folded into the last row of its lane.
 		if at, has := tips[lane]; has && !p.Every && at.Row != above && p.Rows[at.Row].fold(entry) {
 			made[entry.Receipt.Head] = at
 			p.Graph.Points[at.Row].Class = p.Rows[at.Row].Class
@@ -209,12 +218,16 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 		s := newSpan(entry)
 		at := p.Graph.add(lane, s.Class, parents...)
 		p.Rows = append(p.Rows, s)
+
+		// A denied entry has a row, but does not move the tip of its lane.
 		if entry.Gate != "" {
 			continue
 		}
 
 		tips[lane] = at
 		made[entry.Receipt.Head] = at
+
+		// A rollback points back to its ancestor, which may be above this page.
 		if to, has := made[entry.Ancestor]; has {
 			s.Back = p.Rows[to.Row].Index
 			p.Graph.back(at, to)

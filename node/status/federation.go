@@ -128,11 +128,14 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	st := rp.Attest()
 	attestation := &status.Attestation
 	attestation.Needed = st.NeededEach
-	isVoter := rp.Roster.Raft() != nil // members never sign
+
+	// Members never sign, so only a voter can lack its keys.
+	isVoter := rp.Roster.Raft() != nil
 	if _, err := rp.Home.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
 		attestation.Unsigned = err.Error()
 	} else if isVoter && rp.Home.KeysInAgent(rp.Roster.Document()) {
-		attestation.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
+		// Only signing shows whether the SSH agent works.
+		attestation.Unsigned = st.Unsigned
 	}
 
 	status.Local = rp.localStatus()
@@ -301,6 +304,7 @@ func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.
 		}
 	}
 
+	// Where both know a peer, what gossip says replaces what the connection says.
 	for _, p := range heard {
 		one := of(p.ID)
 		one.Region = p.Region
@@ -370,6 +374,8 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	names := rp.Roster.ByID()
 	summaries := rp.Liveness.Summaries()
 	counts := rp.Liveness.Regions()
+
+	// The round-trip time to a region is that of its nearest connected node.
 	nearest := map[string]float64{}
 	for _, id := range rp.Host.Network().Peers() {
 		if p := rp.PeerManager.Peer(id); p.LatencyMillis > 0 {

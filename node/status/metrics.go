@@ -73,7 +73,8 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		metrics.layers = append(metrics.layers, layers.WithLabelValues(l.String()))
 	}
 
-	for _, c := range pci.Codes() { // a series that starts with its first event hides this event from rate()
+	// A series that starts with its first event hides this event from rate().
+	for _, c := range pci.Codes() {
 		metrics.decided.WithLabelValues(c.String())
 	}
 
@@ -112,6 +113,7 @@ func (rp *Reporter) RegisterGauges(
 	gauge := func(name, help string, f func(region.ReplicaStatus) float64) {
 		set.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
+
 	gauge("raft_term", "Raft term.", func(st region.ReplicaStatus) float64 { return float64(st.Term) })
 	gauge("raft_commit_index", "Raft commit index.", func(st region.ReplicaStatus) float64 {
 		return float64(st.CommitIndex)

@@ -157,6 +157,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.ReloadFailed = rp.ReloadFailed.Load()
 	status.WordsOnly = rp.WordsOnly()
 	status.Expiries = rp.expiries()
+
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()
@@ -191,6 +192,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	status.Regions = rp.Regions()
 	status.Twins = rp.twins()
 	status.Unretired = unretired(doc, status.Region, rp.Roster.Listed())
+
 	var err1, err2, err3 error
 	status.StateVersion, err1 = rp.Versions.Status()
 	status.Breakers, err2 = rp.breakerCounts()

@@ -152,7 +152,8 @@ func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline tim
 		return answer, nil
 	}
 
-	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax)) // the status says enough
+	// If the body cannot be read, the status says enough.
+	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 	switch problem = bytes.TrimSpace(problem); res.StatusCode {
 	case http.StatusNotFound:
 		return answer, fmt.Errorf("call %.40q: %w", query.ID, activity.ErrNotFound)

@@ -47,6 +47,8 @@ func (g *gateway) route(ex *exchange) {
 	g.reportResults(ex)
 	defer ex.reporting.Wait()
 
+	// A pinned request continues what a backend has stored or signed. It goes only to the backend that answered last,
+	// or else to the first.
 	if ex.request.Pinned {
 		earlier := g.sessions.backend(ex.session, ex.request.Model)
 		at := slices.IndexFunc(targets, func(t models.Target) bool { return t.Backend.Name == earlier })
@@ -122,7 +124,9 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	}
 
 	var answer govern.ModelAnswer
-	defer func() { _ = g.governor.AfterModel(ex.r.Context(), ticket, answer) }() // it writes its error to the log
+
+	// AfterModel writes its error to the log.
+	defer func() { _ = g.governor.AfterModel(ex.r.Context(), ticket, answer) }()
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
 	failed := g.send(ex, t, out, request, &answer)
@@ -130,14 +134,17 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	if t.Backend.Peer != "" {
 		limitCounts(&answer, call.InputMax, call.OutputMax)
 	}
+
 	if failed == nil {
-		for _, key := range keys { // an error in a stream may quote it
+		// An error in a stream may quote the key.
+		for _, key := range keys {
 			answer.Body = bytes.ReplaceAll(answer.Body, []byte(key), []byte("[key]"))
 		}
 		return nil
 	}
 
-	for _, key := range keys { // providers quote a key that they refuse
+	// Providers quote a key that they refuse.
+	for _, key := range keys {
 		failed.body = bytes.ReplaceAll(failed.body, []byte(key), []byte("[key]"))
 		failed.reason = strings.ReplaceAll(failed.reason, key, "[key]")
 	}
@@ -191,7 +198,8 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern
 func (g *gateway) send(
 	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *govern.ModelAnswer,
 ) *failure {
-	response, err := t.Transport.RoundTrip(out) // unlike a client, a transport follows no redirect
+	// Unlike a client, a transport follows no redirect.
+	response, err := t.Transport.RoundTrip(out)
 	if err != nil {
 		return &failure{status: http.StatusBadGateway, reason: "cannot reach it: " + secret.Mask(err.Error())}
 	}
@@ -206,6 +214,8 @@ func (g *gateway) send(
 	response.Body = plain
 	response.Header = only(response.Header, "Content-Type", "Retry-After", "X-Should-Retry", "Request-Id",
 		"X-Request-Id", "X-Ratelimit-", "Anthropic-", "Openai-", "X-Codex-")
+
+	// Errors and counts of tokens are not answers of a model, so they are read whole and not judged.
 	if status := response.StatusCode; status != http.StatusOK || ex.r.URL.Path == pathCount {
 		body, err := io.ReadAll(io.LimitReader(plain, errorBytesMax))
 		switch {
@@ -213,7 +223,8 @@ func (g *gateway) send(
 			recorded.Body = body
 			ex.reply(status, response.Header, body)
 			return nil
-		case status < http.StatusBadRequest: // the client would follow a redirect, with its token
+		case status < http.StatusBadRequest:
+			// A redirect is not passed on, because the client would follow it with its token.
 			return &failure{
 				status: http.StatusBadGateway,
 				reason: fmt.Sprintf("it sent status %d and no answer: check its url", status),
@@ -235,6 +246,8 @@ func (g *gateway) send(
 		Cut:          a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached),
 		BadArguments: a.InvalidCalls > 0,
 	}
+
+	// Once the client has a part of the answer, no other target can be tried.
 	if a.Started || err == nil {
 		ex.started = ex.started || a.Started
 		return nil
@@ -282,7 +295,9 @@ func (g *gateway) outgoing(
 	}
 
 	out.Header.Set("Content-Type", "application/json")
-	out.Header.Set("Accept-Encoding", "identity") // a compressor would collect tokens
+
+	// A compressor would hold tokens back until it has enough of them.
+	out.Header.Set("Accept-Encoding", "identity")
 	out.Close = t.Closes && request.Stream
 	for _, name := range []string{"Authorization", "X-Api-Key", "Api-Key"} {
 		if key := strings.TrimPrefix(out.Header.Get(name), "Bearer "); len(key) >= keyBytesMin {

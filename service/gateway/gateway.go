@@ -121,6 +121,7 @@ func (x *exchange) refuse(status int, format string, args ...any) {
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	api, known := dialect.APIOf(r.Method, r.URL.Path)
 	counts := r.Method == http.MethodPost && r.URL.Path == pathCount
+	// An unknown request of an Anthropic client gets its error in that API's form.
 	unknownOfAnthropic := !known && r.Header.Get("Anthropic-Version") != ""
 	if counts || unknownOfAnthropic {
 		api = dialect.Messages
@@ -133,6 +134,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	ex := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
+
 	// net/http clears this deadline at the end of the body.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout))
 	if ex.token == nil {
@@ -149,6 +151,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"and no web page")
 		return
 	}
+
 	if ex.token == nil {
 		ex.refuse(http.StatusUnauthorized, "the token is missing or revoked: "+
 			"run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
@@ -171,7 +174,8 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		r.Header.Get("Session-Id"), r.Header.Get("Session_id"),
 		ex.token.ID+"-"+time.Now().UTC().Format(time.DateOnly))
 	switch {
-	case r.Header.Get("Upgrade") == "websocket": // with this status, Codex changes to HTTP at once
+	case r.Header.Get("Upgrade") == "websocket":
+		// With this status, Codex changes to HTTP at once.
 		ex.refuse(http.StatusUpgradeRequired, "the gateway has no WebSockets: use HTTP")
 	case r.Method == http.MethodGet && r.URL.Path == "/v1/models":
 		g.listModels(ex)
@@ -205,6 +209,7 @@ func (x *exchange) admit(q quota) bool {
 
 // receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
 func (g *gateway) receive(ex *exchange) {
+	// A body that is compressed or of unknown length reserves the maximum, and returns the rest after the read.
 	size := int64(0)
 	share := int64(bodyBytesMax)
 	if ex.r.ContentLength >= 0 && ex.r.Header.Get("Content-Encoding") == "" {
@@ -218,7 +223,6 @@ func (g *gateway) receive(ex *exchange) {
 			ex.quota.bodies.Release(share)
 		}
 	}
-
 	if err != nil {
 		ex.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
 		return
@@ -228,10 +232,12 @@ func (g *gateway) receive(ex *exchange) {
 		g.bodies.Release(n)
 		ex.quota.bodies.Release(n)
 	}
+
 	// The wait for memory does not count against the upload.
 	_ = http.NewResponseController(ex.w).SetReadDeadline(time.Now().Add(uploadTimeout))
 	body, err := readBody(ex.r.Header, ex.r.Body, size)
 	_ = http.NewResponseController(ex.w).SetReadDeadline(time.Time{})
+
 	used := min(int64(len(body)), share)
 	release(share - used)
 	defer release(used)
@@ -240,7 +246,8 @@ func (g *gateway) receive(ex *exchange) {
 		ex.request, err = dialect.Read(ex.api, body)
 	}
 	if err != nil {
-		_ = http.NewResponseController(ex.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // for the rest of the body
+		// ServeHTTP discards the rest of the body, which needs a deadline too.
+		_ = http.NewResponseController(ex.w).SetReadDeadline(time.Now().Add(uploadTimeout))
 	}
 
 	switch {
@@ -249,7 +256,8 @@ func (g *gateway) receive(ex *exchange) {
 	case err != nil:
 		ex.refuse(http.StatusBadRequest, "%v", err)
 	default:
-		connlimit.Busy(ex.r) // only now, so that no stranger and no unfinished request keeps a connection from others
+		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
+		connlimit.Busy(ex.r)
 		g.converse(ex)
 	}
 }

@@ -106,6 +106,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	h.starts = map[string]bool{}
 	h.seen = map[[16]byte]bool{}
 	h.report = Report{Missing: map[string]int{}, Rules: []*RuleCount{}}
+
 	queue := make(chan string, len(files))
 	for _, name := range files {
 		queue <- name
@@ -117,8 +118,8 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 			})
 		}
 	}
-
 	close(queue)
+
 	var readers sync.WaitGroup
 	var failed error
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
@@ -128,6 +129,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 					h.judge(name, &c)
 					return ctx.Err() == nil
 				})
+
 				h.mu.Lock()
 				h.report.Transcripts++
 				h.report.Skipped += skipped
@@ -137,8 +139,8 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 			}
 		})
 	}
-
 	readers.Wait()
+
 	slices.SortFunc(h.report.Interruptions, latestFirst)
 	slices.SortFunc(h.report.Rules, func(a, b *RuleCount) int {
 		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Rule, b.Rule))

@@ -67,6 +67,8 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 	return agentcli.ExitFailed
 }
 
+// answer passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
+// a warning.
 func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
 	reply := &agentcli.Answer{}
 	if event.Kind == agentcli.Other || event.Kind == agentcli.Prompt || event.Kind == agentcli.SubagentEnd {
@@ -76,12 +78,14 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	call := CallOf(event)
 	probe := event.Probe()
 	var err error
-	if o.Governor == nil || probe != nil { // a probe also shows that the home can be opened
+	// A probe always opens the home, because it must also show that this works.
+	if o.Governor == nil || probe != nil {
 		err = o.open()
 		if err == nil {
 			defer o.Governor.Store.Close()
 		}
 	}
+
 	if event.Tool != "" {
 		call.AgentVersion = versions.Of(event)
 	}

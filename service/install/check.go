@@ -33,8 +33,11 @@ func CheckFolders(
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Dir.Has() { // opening would create it, and other commands would then believe that bizra is set up
-		if _, err := govern.Open(string(cfg.Dir)); err != nil { // the hook does the same when a CLI runs it
+
+	// The home must open, because the hook opens it when a CLI runs it. But opening would create a missing one, and
+	// other commands would then believe that bizra is set up.
+	if cfg.Dir.Has() {
+		if _, err := govern.Open(string(cfg.Dir)); err != nil {
 			return nil, err
 		}
 	}
@@ -57,7 +60,8 @@ func CheckFolders(
 	var beginning sync.Mutex
 	for i, c := range clis {
 		checks.Go(func() {
-			for j := range folders { // one after the other, because a CLI locks its own files
+			// A CLI locks its own files, so its folders are checked one after the other.
+			for j := range folders {
 				r := &results[j*len(clis)+i]
 				if ctx.Err() == nil {
 					beginning.Lock()

@@ -86,7 +86,8 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 	ready := func() error {
 		if joined != nil {
 			_, err := h.client.Policy(ctx)
-			if _, answered := errors.AsType[*client.Problem](err); answered { // the region may be unreachable for now
+			// Even a problem shows that the service runs. The region may be unreachable for now.
+			if _, answered := errors.AsType[*client.Problem](err); answered {
 				return nil
 			}
 			return err

@@ -87,6 +87,8 @@ func (h *installation) join(
 		if err == nil {
 			return h.renameInTeam(ctx, now, name)
 		}
+
+		// A node that is not a known voter is met as if for the first time, but only with a pin.
 		if pin == nil || !errors.Is(err, discover.ErrNotVoter) {
 			return nil, err
 		}

@@ -124,12 +124,14 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 	}
 
 	agents := []operate.Agent{{ID: h.governor.Config.Name, Key: key.Public()}}
+
 	clis, err := h.findGoverned(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	others, err := h.governor.Outbox().Agents(userdir.LocalRegion) // those of the SDKs, the MCP proxy and the gateway
+	// These are the agents of the SDKs, the MCP proxy and the gateway.
+	others, err := h.governor.Outbox().Agents(userdir.LocalRegion)
 	if err != nil {
 		return nil, err
 	}

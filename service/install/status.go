@@ -83,6 +83,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	status.Restarts, _ = inst.manager.Restarts(ctx)
+
 	clis, err := inst.findGoverned(ctx)
 	if err != nil {
 		return nil, err
@@ -152,6 +153,7 @@ func problemOf(err error) string {
 	return err.Error()
 }
 
+// readRecords adds what the governor knows: its mode, the unsent records, the waiting calls, and the latest calls.
 func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) error {
 	of, err := governor.Status()
 	if err != nil {
@@ -164,6 +166,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 	s.Denied = of.Denied
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
+
 	to, err := calllog.Receiver(governor)
 	s.Receiver = to.URL
 	if err != nil {
@@ -186,7 +189,8 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 	}
 
 	calls, err := (&calllog.Log{Governor: governor}).List(ctx, client.ActivityQuery{Limit: callsShown})
-	if errors.Is(err, calllog.ErrNoAnswer) { // the status of a service that hangs matters more than its calls
+	// The status of a service that hangs matters more than its calls.
+	if errors.Is(err, calllog.ErrNoAnswer) {
 		return nil
 	}
 	if err == nil {

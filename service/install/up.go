@@ -91,6 +91,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.MkdirAll(string(cfg.Dir), userdir.DirMode); err != nil {
 		return nil, fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
@@ -100,6 +101,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	if run.installation, err = cfg.open(ctx); err != nil {
 		return nil, err
 	}
+
 	if err := run.prepareRegion(ctx); err != nil {
 		return nil, err
 	}

@@ -93,20 +93,24 @@ func serve(ctx context.Context, g governor, in io.Reader, out io.Writer) {
 		governor: g, sessions: map[string]*session{}, done: make(chan func()),
 		judging: make(chan struct{}, parallelMax), recording: make(chan struct{}, parallelMax),
 	}
+
 	requests := make(chan *request)
 	answers := make(chan answer)
 	written := make(chan struct{})
 	go read(ctx, in, requests)
 	go write(out, answers, written)
+
 	stopped := ctx.Done()
 	work := context.WithoutCancel(ctx)
 	for requests != nil || srv.hasWork(stopped != nil) {
+		// After the end of the input, the sessions end as soon as no request is being handled.
 		if requests == nil && srv.working == 0 {
 			for _, open := range srv.sessions {
 				srv.end(work, open)
 			}
 		}
 
+		// A nil channel turns its case off: nothing is read at a limit, and nothing is sent without an answer.
 		next := requests
 		first := answer{}
 		send := chan answer(nil)

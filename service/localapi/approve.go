@@ -76,6 +76,7 @@ func Approve(
 		return err
 	}
 
+	// The time limit begins only now, because open may wait for a passphrase.
 	ctx, cancel := context.WithTimeoutCause(ctx, approveTimeout, fmt.Errorf("it took longer than %v", approveTimeout))
 	defer cancel()
 
@@ -85,6 +86,7 @@ func Approve(
 		}
 		return grant(ctx, c, region, key, g)
 	}
+
 	if standing != nil {
 		if err := governor.Approvals().ApproveStanding(standing, sign); err != nil || request == nil {
 			return err

@@ -78,7 +78,8 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 	input := req.params.At("arguments")
 	state := req.params.At("requestState")
 	if input.Kind() == pci.NullKind {
-		input, _ = govern.ParseInput([]byte("{}")) // as a hook reports it
+		// A hook reports a call without arguments in this form too.
+		input, _ = govern.ParseInput([]byte("{}"))
 	}
 
 	pending := &call{
@@ -93,6 +94,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 		},
 	}
 
+	// A request with a state or with responses may continue a call that was already allowed.
 	ours, asked := req.params.At("inputResponses").Get(question)
 	if state.Kind() != pci.NullKind || has(req.params, "inputResponses") {
 		p.mu.Lock()
@@ -100,15 +102,18 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 			return e.task == pci.Value{} && e.Tool == pending.Tool && e.Input == input && e.state == state
 		})
 		p.mu.Unlock()
+
 		switch {
 		case earlier != nil:
 			return earlier, nil
-		case state.Kind() != pci.NullKind: // the state could make the server run other arguments than these
+		case state.Kind() != pci.NullKind:
+			// The state could make the server run other arguments than these.
 			return nil, denial(req, "bizra knows no call with this requestState and these arguments. "+
 				"Make the call again, without requestState.")
 		case asked && ours.At("action").String() != "accept":
 			return nil, denial(req, "The user has declined this call.")
-		case asked: // the server did not ask this
+		case asked:
+			// The question was the proxy's own, so the server must not get the response.
 			members := only(req.all, func(string) bool { return true })
 			members["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
 			p.mu.Lock()
@@ -129,11 +134,14 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 
 	p.mu.Lock()
 	delete(p.running, pending.ID)
-	if t, ok := p.tools[name]; ok && d.Approval != "" { // the repeat must see whether the tool has changed since
+
+	// The repeated call must see whether the tool has changed since, so its definition is marked as stale.
+	if t, ok := p.tools[name]; ok && d.Approval != "" {
 		p.tools[name] = tool{definition: t.definition}
 	}
 	p.mu.Unlock()
 
+	// The user gets a form only once, and only if an approval would help and the client can show forms.
 	forms, can := req.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
 	onlyURLs := has(forms, "url") && !has(forms, "form")
 	if d.Approval == "" || asked || !can || onlyURLs {
@@ -235,6 +243,8 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 		own.sent = true
 		own.own = true
 		p.forward(m)
+
+		// The lock is released for the wait, because handling the server's answer needs it.
 		p.mu.Unlock()
 		select {
 		case <-own.ctx.Done():

@@ -42,7 +42,8 @@ func Command(args []string, stderr io.Writer) Server {
 			_ = leader.Wait()
 		}()
 
-		out, serverOut, err := os.Pipe() // not StdoutPipe, which Wait closes before the last lines are read
+		// StdoutPipe would not do, because Wait closes it before the last lines are read.
+		out, serverOut, err := os.Pipe()
 		if err != nil {
 			return err
 		}
@@ -60,9 +61,11 @@ func Command(args []string, stderr io.Writer) Server {
 				err)
 		}
 
-		go func() { // ends with the proxy, which may be after this function has returned
+		// This goroutine ends with the proxy, which may be after this function has returned.
+		go func() {
 			for m := next(); m != nil; m = next() {
-				_, _ = in.Write(append(m.line, '\n')) // Wait reports a server that has ended
+				// The error is dropped, because Wait reports a server that has ended.
+				_, _ = in.Write(append(m.line, '\n'))
 			}
 			_ = in.Close()
 		}()

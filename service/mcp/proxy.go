@@ -103,8 +103,8 @@ func Run(outer context.Context, opts Options) error {
 		running:  map[string]bool{},
 		tools:    map[string]tool{},
 	}
-
 	prox.prefix = toolPrefix(opts.Name)
+
 	var relays, recorder sync.WaitGroup
 	recorder.Go(func() { prox.record(context.WithoutCancel(ctx)) })
 	relays.Go(func() { prox.readClient(ctx) })
@@ -122,12 +122,15 @@ func Run(outer context.Context, opts Options) error {
 		}
 		return m
 	}
+
 	serverErr := opts.Server(ctx, next, prox.fromServer)
 	stop(serverErr)
 
+	// The session ends only after all results are recorded.
 	relays.Wait()
 	close(prox.results)
 	recorder.Wait()
+
 	session := govern.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
 	err := opts.Governor.End(context.WithoutCancel(ctx), session)
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {

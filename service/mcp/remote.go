@@ -179,10 +179,12 @@ func (s *remote) exchange(ctx context.Context, method string, msg *message, afte
 	if err != nil || len(body) > messageBytesMax {
 		return "", cmp.Or(err, errTooLong)
 	}
+
 	if res.StatusCode/100 == 2 && method == http.MethodPost {
 		s.receive(oneLine(body))
 		return "", nil
 	}
+
 	// The id of the server's error may be null, so it gets that of the request.
 	if answer, err := parse(oneLine(body)); err == nil && has(answer.all, "error") && msg.ctx != nil {
 		s.receive(encode(object{"id": msg.id, "error": answer.all.At("error")}))

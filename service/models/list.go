@@ -74,11 +74,12 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 		asking.Go(func() { all[i] = r.Check(ctx, b) })
 	}
 
-	for _, b := range cfg.sorted() { // so that the aliases need not wait for one backend after another
+	// The models are fetched now, so that the aliases need not wait for one backend after another.
+	for _, b := range cfg.sorted() {
 		asking.Go(func() { r.served(ctx, b, false) })
 	}
-
 	asking.Wait()
+
 	faults := map[string][]string{}
 	for name := range cfg.Aliases {
 		_, skipped := r.alias(ctx, cfg, name, false)
@@ -87,6 +88,7 @@ func (r *Registry) List(ctx context.Context) (*Listing, error) {
 		}
 	}
 
+	// The usual ports come after the configured backends, and are listed only if a known server answered there.
 	n := len(cfg.Backends)
 	found := slices.DeleteFunc(all[n:], func(s Status) bool { return s.Kind == "" })
 	return &Listing{

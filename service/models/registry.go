@@ -289,11 +289,14 @@ func (r *Registry) target(backend Backend, surveyed *survey, model string) (Targ
 	}
 
 	entry, declared := backend.declared(model)
-	if _, ok := surveyed.models[model+":latest"]; ok { // Ollama's default tag
+	// Ollama lists a model without a tag under its default tag.
+	if _, ok := surveyed.models[model+":latest"]; ok {
 		model += ":latest"
 	}
 
 	found, served := surveyed.models[model]
+
+	// A cloud model runs elsewhere, even if the backend that offers it is near.
 	if found.remote || strings.HasSuffix(model, ":cloud") || strings.HasSuffix(model, "-cloud") {
 		backend.Tier = Pool
 	}
@@ -312,7 +315,6 @@ func (r *Registry) target(backend Backend, surveyed *survey, model string) (Targ
 		Cuts:      localOllama,
 		Transport: r.transportTo(backend),
 	}
-
 	t.Closes = surveyed.kind == llamaCpp
 	if t.Cuts {
 		t.Context = cmp.Or(t.Context, ollamaContextMin)
@@ -320,6 +322,8 @@ func (r *Registry) target(backend Backend, surveyed *survey, model string) (Targ
 
 	t.MaxOutput = cmp.Or(entry.MaxOutput, min(cmp.Or(t.Context, maxOutputDefault), maxOutputDefault))
 	t.Weights = cmp.Or(r.cache.digest(found.weights), r.cache.digest(entry.Weights))
+
+	// Without a declared price, a model is free, except in the pool, where its price is unknown.
 	if entry.Input != nil {
 		t.Price = &Price{*entry.Input, *cmp.Or(entry.Cached, entry.Input), *entry.Output}
 	} else if backend.Tier != Pool {

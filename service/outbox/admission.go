@@ -121,7 +121,8 @@ func (o *Outbox) askAgain(ctx context.Context, agentID string) admission {
 func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	known := o.lastAdmission(agentID)
 	policy, _ := o.settings.PolicyOrDefault()
-	if policy.Region == "" { // no region has ever answered
+	// Without a region in the policy, none has ever answered.
+	if policy.Region == "" {
 		return known
 	}
 
@@ -133,7 +134,8 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	public := federation.Key(key.Public()).String()
 
 	registered, err := o.readRegistration(ctx, agentID)
-	if ctx.Err() != nil { // the region has not had its time
+	// If the context has ended, the region has not had its time to answer.
+	if ctx.Err() != nil {
 		return known
 	}
 
@@ -159,7 +161,9 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 
 	known.Asked = time.Now()
 	isRefusal := known.Problem != ""
-	_ = homefile.WriteJSON(o.admissionPath(agentID), known, isRefusal) // without the file, the next call asks again
+
+	// The error is dropped, because without the file the next call asks again.
+	_ = homefile.WriteJSON(o.admissionPath(agentID), known, isRefusal)
 	return known
 }
 

@@ -121,10 +121,13 @@ func (sub *submitter) settleDecided(
 		sub.replace(queue, item, refusal)
 		return
 	}
-	if step < 0 || step >= len(item.Steps) { // only a changed store can say so
+
+	// Only a store that was changed can name such a step.
+	if step < 0 || step >= len(item.Steps) {
 		sub.replace(queue, item, errors.New("the store names a step that the record does not have"))
 		return
 	}
+
 	queue.noteProof(item, step, settled.Receipt)
 
 	// The region counts what was spent only in steps that it accepts.
@@ -134,6 +137,7 @@ func (sub *submitter) settleDecided(
 		return
 	}
 
+	// The record is delivered only when each of its steps has a proof.
 	if len(item.Proofs) < len(item.Steps) || slices.Contains(item.Proofs, store.Proof{}) {
 		return
 	}

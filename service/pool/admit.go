@@ -91,7 +91,9 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		p.cfg.Log.Warn("cannot ask the region", "error", err)
 		return refuse(http.StatusServiceUnavailable, "the provider cannot ask its region about you: try again later")
 	}
-	key, _ := p2p.NodeKey(from) // another kind of key equals no agent's
+
+	// The error is dropped, because another kind of key equals no agent's.
+	key, _ := p2p.NodeKey(from)
 	agent, err := p.cfg.Region.Agent(ctx, agentID)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return nil, unanswered(err)
@@ -102,6 +104,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	}
 
 	p.remember(from)
+
 	m, err := p.cfg.Region.Market(ctx)
 	if err != nil {
 		return nil, unanswered(err)
@@ -113,7 +116,8 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	}
 	if len(licenses) == 0 {
 		price := int64(market.Credit)
-		if m.Holders > 0 { // otherwise any price passes, and Sure is the highest
+		// Without holders any price passes, and Sure would be the highest.
+		if m.Holders > 0 {
 			price = max(m.Newcomer.Sure, price)
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)

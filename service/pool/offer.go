@@ -135,7 +135,8 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	case hasRegexp(all):
 		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: "+
 			`remove each "pattern", "patternProperties", "regex" and grammar`)
-	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
+	case o.caches && api == dialect.Messages:
+		// In this API, llama.cpp ignores cache_prompt.
 		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the "+
 			"API Messages: use Chat Completions or Responses")
 	}
@@ -147,7 +148,9 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%.200v", err)
 	}
-	if o.llama != nil { // by the count of cached tokens, a caller could guess another's prompt token by token
+
+	// By the count of cached tokens, a caller could guess another's prompt token by token.
+	if o.llama != nil {
 		req = req.WithMember("cache_prompt", false)
 	}
 	return req.WithMaxTokens(o.TokensMax).Body, nil

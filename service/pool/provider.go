@@ -170,9 +170,12 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		return refusal
 	}
 
+	// The unit is freed before the last part is sent, so that the caller's next request finds it free.
 	sent, err := relay(stream, answer)
 	free()
-	_ = answer.Body.Close() // stops the model, if the answer is not whole
+
+	// Closing the body stops the model, if the answer is not whole.
+	_ = answer.Body.Close()
 	_ = write(stream, part{End: true, Broken: err != nil, Receipt: p.sign(draft, sent)})
 	p.cfg.Log.Info("answered",
 		"agent", caller.Agent, "license", license.Number, "bytes", len(sent), "whole", err == nil)

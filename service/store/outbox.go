@@ -204,6 +204,8 @@ func (s *Store) Scrub(ctx context.Context) error {
 	tx.exec("PRAGMA busy_timeout = 0")
 	blocked := tx.first("PRAGMA wal_checkpoint(TRUNCATE)").number(0) != 0
 	tx.exec("PRAGMA busy_timeout = " + busyMillis)
+
+	// The mark stays until no trace can be left, so that a later Scrub tries again.
 	if empty && !blocked {
 		tx.exec("DELETE FROM state WHERE name = ?", stateUnscrubbed)
 	}

@@ -93,19 +93,24 @@ func (w *Writer) addEntries(list []wire.Entry) {
 			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, entry.Action, gate)
 		}
 
+		// An entry is listed for the whole ledger, for its agent, for its session, and for both together.
 		scopes := [][2]string{{}, {entry.AgentID, ""}, {"", entry.Session}, {entry.AgentID, entry.Session}}
 		for n, scope := range scopes {
-			if slices.Contains(scopes[:n], scope) { // the entry has no agent or no session
+			// A scope repeats if the entry has no agent or no session.
+			if slices.Contains(scopes[:n], scope) {
 				continue
 			}
 			g := group{scope[0], scope[1], entry.Action, gate}
 			groups[g] = append(groups[g], entry.Index)
 		}
 
-		if strings.Contains(entry.Action, ".") { // a proof
+		// Only the actions of proofs have a dot in their names.
+		if strings.Contains(entry.Action, ".") {
 			counts[slot{slotOf(entry.Time.Time()), gate}]++
 		}
-		if entry.Action == action.SessionOpen && gate == "" { // refusals before that are not steps of this session
+
+		// Proofs that were denied before a session opened are not its steps, so its count starts again.
+		if entry.Action == action.SessionOpen && gate == "" {
 			w.exec(`INSERT OR REPLACE INTO sessions VALUES (?, ?, ?, 0)`, entry.Index, entry.Session, int64(entry.Time))
 			delete(sessions, entry.Session)
 		} else if entry.Session != "" {

@@ -46,7 +46,7 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
 		if place := w.Cursor(cursorLedger); place != "" {
 			var next int64
-			_, _ = fmt.Sscan(place, &next) // an unreadable place is handled later
+			_, _ = fmt.Sscan(place, &next) // an unreadable cursor is handled later
 			x.entries.Store(next)
 			x.want()
 		}
@@ -156,10 +156,12 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 		return last, false, fmt.Errorf("read the ledger: %w", err)
 	}
 	defer func() { err = errors.Join(err, view.Close()) }()
+
 	size, err := view.Ledger().Size()
 	if err != nil || size == 0 {
 		return last, false, err
 	}
+
 	generations, err := view.Generations()
 	if err != nil {
 		return last, false, err
@@ -169,6 +171,7 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 	if upToDate {
 		return last, false, nil
 	}
+
 	err = x.Write(ctx, func(w *Writer) (err error) {
 		w.generations = generations
 		if next, err = w.next(view, size); err != nil {
@@ -197,12 +200,16 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 	if err != nil {
 		return last, false, err
 	}
+
 	if generations.ID() != x.Generation() {
-		x.entries.Store(0) // the count of one generation must never be seen with the id of another
+		// The count of one generation must never be seen with the id of another.
+		x.entries.Store(0)
 		x.generation.Store(generations.ID())
 	}
+
 	x.entries.Store(next)
-	x.signal() // for Await, which may have checked before
+	// Await may have checked before the count was stored, so it is woken again.
+	x.signal()
 	return next, more, nil
 }
 
@@ -441,9 +448,12 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 		Effects:  effect.ReadList(pci.ReadObject(data)),
 		Result:   meta.Result,
 	}}
+
 	row.Tool = cmp.Or(row.Tool, text(data, "operation"))
 	row.Session = cmp.Or(row.Session, text(data, "session"))
-	row.Person = cmp.Or(w.ownerOf(view, row.AgentID), row.Person) // the name in the proof is only the agent's claim
+
+	// The registered owner comes first, because the name in the proof is only the agent's claim.
+	row.Person = cmp.Or(w.ownerOf(view, row.AgentID), row.Person)
 	row.TookMillis = meta.TookMillis
 	row.Line = LineKey(meta.At, meta.Log.ID)
 	row.decide(&receipt, data, to)
@@ -451,6 +461,7 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 	row.ApprovedBy = w.ownerOf(view, row.Approver)
 	row.Generation = w.generationOf(entry)
+
 	at := row.setTimes(entry, meta.At)
 	w.score(&receipt, at)
 	if row.Decision == wire.CallWaiting {
@@ -465,7 +476,8 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 
 	if w.hasLog {
 		logged := cmp.Or(w.FindProof(entry.Index, row.Digest), w.otherHalf(row))
-		if logged != nil { // the log of this machine was read first
+		// If the log of this machine was read first, the call has its row already.
+		if logged != nil {
 			return w.Change(logged, func(m *Row) { m.addProof(row) })
 		}
 	}
@@ -491,6 +503,7 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	} else if len(r.Effects) > 0 {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
+
 	verdict := meta.Verdict
 
 	// A hook submits a call after it has run, so no refusal of the region has stopped it.
@@ -519,7 +532,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	case to == session.Suspended && verdict != "":
 		r.Decision = wire.CallObserved
 		r.Rule = meta.Rule
-	case to != session.Computing && len(r.Effects) > 0: // accepted, but the rules were not applied
+	case to != session.Computing && len(r.Effects) > 0:
+		// The region accepted the proof, but did not apply the rules to it.
 		r.Decision = wire.CallUnjudged
 	default:
 		r.Decision = wire.CallAllowed

@@ -31,7 +31,7 @@ func progressColumns(p *wire.Progress) []any {
 	}
 }
 
-// addProgress adds the row of an entry. k is the result of [Keys].
+// addProgress adds the row of an entry. keys is the result of [Keys].
 func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 	if keys.Session == "" {
 		return
@@ -57,16 +57,20 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 	case keys.Gate == wire.GateBudget:
 		progress.Overspent++
 	case keys.Gate != "":
-	case meta.Inference != nil && meta.Inference.Tier != "": // the session's SNR is about its tools
+		// Any other denied entry counts only as an entry.
+	case meta.Inference != nil && meta.Inference.Tier != "":
+		// A call to a model does not count, because the session's SNR is about its tools.
 	case keys.To == "computing":
 		progress.Calls++
 	case keys.Ancestor != "":
 		progress.Rollbacks++
 	case keys.To == "failed", keys.To == "validated" && meta.Noise != "":
-		progress.Noise = min(progress.Noise+1, progress.Calls) // a session can also fail without a call
+		// A session can also fail without a call, and the noise must not exceed the calls.
+		progress.Noise = min(progress.Noise+1, progress.Calls)
 	}
 
-	if ntu := entry.Outcome.NTU; ntu != nil && keys.Gate == "" { // a transition
+	// Only a transition has an NTU.
+	if ntu := entry.Outcome.NTU; ntu != nil && keys.Gate == "" {
 		data := entry.Envelope.Payload.Data
 		progress.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
 		progress.Belief = &ntu.Belief

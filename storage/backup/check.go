@@ -62,8 +62,9 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	erased := erasures{memories: map[string]*storedMemory{}}
 	signed := map[textKey]bool{}
 	err = d.eachEntry(ctx, newest.Size, func(index int64, text []byte) error {
+		// Parsing is slow, so entries that cannot matter here are skipped by their bytes.
 		if !mayNameDocument(index, text) && !mayErase(text) && !bytes.Contains(text, []byte(`"sha256"`)) {
-			return nil // parsing is slow
+			return nil
 		}
 
 		e, err := audit.ParseEntry(text)
@@ -99,6 +100,8 @@ type textKey struct {
 	sum   [sha256.Size]byte
 }
 
+// checkTexts adds to contents how many texts of the first size entries are present, damaged and missing. A text that no
+// proof has signed counts as damaged.
 func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []fsm.Erasure) error {
 	counts, err := d.textCounts()
 	if err != nil {
@@ -131,6 +134,7 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 		}
 	}
 
+	// The counts that are left belong to files that are gone.
 	for count := range maps.Values(counts) {
 		contents.Missing += count
 	}

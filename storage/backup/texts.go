@@ -63,9 +63,12 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		if err := texts.Add(block); err != nil {
 			return err
 		}
+
 		if page.Next == nil {
 			break
 		}
+
+		// A cursor that does not advance would keep this loop running forever.
 		if *page.Next <= next {
 			return fmt.Errorf("%w: the node listed texts from entry %d on, and then from entry %d on",
 				audit.ErrNotValid, next, *page.Next)

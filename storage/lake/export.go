@@ -164,12 +164,16 @@ func (x *export) run(ctx context.Context) error {
 	}
 }
 
+// attempt brings the table up to the source's newest certificate, and creates the table if there is none.
 func (x *export) attempt(ctx context.Context) (err error) {
 	if x.head, err = newest(ctx, x.Source); err != nil {
 		return err
 	}
+
 	if d := x.Document; d != nil {
 		x.trusted = d.Digest() == x.head.DocumentDigest
+
+		// An older document of the same federation cannot check this certificate by itself. Any other must.
 		if x.trusted || d.Version >= x.head.Document || d.Name != x.head.Federation() {
 			if _, _, _, err := certificate.WithoutWitnesses(x.head.note, d); err != nil {
 				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w",
@@ -274,6 +278,7 @@ func (x *export) commit(ctx context.Context, t *table.Table) error {
 			x.progress(b.end, x.head.Size)
 		}
 
+		// The check comes before the end of the rows, so that its error still prevents the commit.
 		properties[propertyDocuments] = string(x.chain.lines)
 		if err := x.check(to); err != nil {
 			yield(nil, err)

@@ -56,6 +56,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 
 	// Check this now, before an export commits again. Report it last, because a changed row matters more.
 	found := checker.table.Found(ctx, cfg.Moved)
+
 	var documents *chain
 	if checker.has, documents, err = readProperties(name, checker.table.Properties(), cfg.Document); err != nil {
 		return r, err
@@ -75,9 +76,11 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 		}
 	}
 
+	// A source of another origin says nothing about this table.
 	if head.Origin != checker.has.Origin {
 		checker.Source = nil
 	}
+
 	if err := checker.rows(ctx); err != nil {
 		return r, err
 	}

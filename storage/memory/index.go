@@ -213,13 +213,16 @@ func (x *Index) remove() {
 }
 
 // connect opens the file, and reads the rows.
+// The error matches errDamaged if the file has another version or is inconsistent.
 func (x *Index) connect(ctx context.Context) error {
-	f, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600) // SQLite creates its other files with the same mode
+	// The file is created here to set its mode, which SQLite then gives to its other files.
+	f, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 
 	_ = f.Close() // nothing was written
+
 	x.db, err = sql.Open("sqlite",
 		"file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas)
 	if err != nil {
@@ -227,9 +230,12 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	x.db.SetMaxOpenConns(1)
+
 	x.numbers = map[string]int64{}
 	x.scopes = nil
 	x.pending = nil
+
+	// A new file has version 0.
 	var version int
 	err = x.db.QueryRowContext(ctx, `PRAGMA user_version`).Scan(&version)
 	if err == nil && version == 0 {
@@ -237,13 +243,14 @@ func (x *Index) connect(ctx context.Context) error {
 	} else if err == nil && version != formVersion {
 		err = errDamaged
 	}
-
 	if err != nil {
 		return err
 	}
+
 	if err := x.db.QueryRowContext(ctx, `SELECT entries FROM position`).Scan(&x.position); err != nil {
 		return errors.Join(errDamaged, err)
 	}
+
 	if err := x.read(ctx, `ORDER BY m.place`, nil, func(place int64, m Memory, terms string) error {
 		if x.addRow(m, terms).place != place {
 			return errDamaged

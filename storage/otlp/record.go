@@ -59,8 +59,10 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	if at, err := time.Parse(time.RFC3339, call.At); err == nil {
 		record.TimeUnixNano = nanos(at)
 	}
+
 	switch call.Decision {
-	case wire.CallDenied, wire.CallWaiting, wire.CallObserved: // a rule matched, or a check failed
+	case wire.CallDenied, wire.CallWaiting, wire.CallObserved:
+		// A rule matched, or a check failed.
 		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		record.SeverityText = "WARN"
 	}
@@ -78,6 +80,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	if call.Result == "failed" {
 		attrs.add("error.type", "_OTHER")
 	}
+
 	attrs.add("bizra.call.id", call.ID)
 	attrs.add("bizra.recorded", call.Recorded)
 	attrs.add("bizra.claimed", call.Claimed)
@@ -92,6 +95,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("bizra.session", call.Session)
 	attrs.add("bizra.digest", call.Digest)
 	attrs.add("bizra.generation", call.Generation)
+
 	var effects, labels []string
 	for _, e := range call.Effects {
 		effects = append(effects, e.String())
@@ -99,6 +103,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
+
 	if call.Entry != nil {
 		attrs.set("bizra.entry", number(*call.Entry))
 	}

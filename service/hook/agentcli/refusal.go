@@ -53,7 +53,8 @@ func FindRefusal(transcript, call string) Refuser {
 			ByPerson bool   `json:"toolDenialByPerson"`
 		}
 		switch {
-		case json.Unmarshal(line, &l) != nil || l.Kind == "": // the words are in a text
+		case json.Unmarshal(line, &l) != nil || l.Kind == "":
+			// The words are inside a text, and are not fields of the line.
 		case l.ByPerson:
 			return ByPerson
 		default:

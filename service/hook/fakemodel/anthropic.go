@@ -31,6 +31,7 @@ func readAnthropic(r *request) (a asked) {
 	return a
 }
 
+// writeAnthropic answers in the Messages API with the calls, or with the final text if there are none.
 func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 	blocks := []object{{"type": "text", "text": done}}
 	stop := "end_turn"
@@ -52,11 +53,13 @@ func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 		"stop_sequence": nil,
 		"usage":         object{"input_tokens": 10, "output_tokens": 1},
 	}
+
 	if !a.stream {
 		writeJSON(w, m)
 		return
 	}
 
+	// A stream begins with the empty message, and then sends each block in three events.
 	m["content"] = []object{}
 	m["stop_reason"] = nil
 	events := []event{{"message_start", object{"type": "message_start", "message": m}}}

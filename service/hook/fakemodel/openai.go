@@ -41,6 +41,7 @@ func readResponses(r *request) (a asked) {
 	return a
 }
 
+// writeResponses answers in the Responses API with the calls, or with the final text if there are none.
 func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Call) {
 	var out []object
 	for _, c := range calls {
@@ -92,6 +93,7 @@ func writeResponses(server *Server, w http.ResponseWriter, req asked, calls []Ca
 			},
 		}
 	}
+
 	if !req.stream {
 		writeJSON(w, response("completed", out))
 		return

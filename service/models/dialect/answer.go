@@ -293,6 +293,7 @@ func (c *call) endsBefore(id, name, arguments string) bool {
 }
 
 // readChatCall reads a call or a piece of one. Some backends give all calls the same index, or none.
+// If the call is denied, its first piece carries the whole replacement, and the later ones are empty.
 func (s *reader) readChatCall(key string, piece value, legacy bool) {
 	function := piece.get("function")
 	custom := piece.get("custom")
@@ -409,6 +410,10 @@ func (c *call) block(input object) object {
 	return object{"type": "tool_use", "id": c.ID, "name": c.deniedTool, "input": input}
 }
 
+// readResponses reads a whole answer of the Responses API, or one event of its stream. kind is the event's type.
+//
+// A whole answer is the response itself, while an event has it in a field. A piece of a call names that call by id, by
+// position, or by both, which must then agree.
 func (s *reader) readResponses(kind string, doc value) {
 	s.ended = s.ended || kind == "response.completed" || kind == "response.incomplete"
 	s.addText(doc.get("delta"))
@@ -480,6 +485,7 @@ func (s *reader) readItem(event string, item value) *call {
 	itemID := item.get("id").text()
 	id = cmp.Or(id, itemID)
 	name, arguments := callOf(kind, item)
+
 	found := s.byKey["call "+id]
 	if found == nil {
 		found = s.begin(item, "call "+id)
@@ -494,6 +500,7 @@ func (s *reader) readItem(event string, item value) *call {
 	s.byKey["in "+event+id] = found
 	s.byKey["item "+id] = found
 	s.byKey["item "+cmp.Or(itemID, id)] = found
+
 	switch {
 	case event != "response.output_item.added":
 		found.setArguments(arguments)
@@ -539,7 +546,9 @@ func callOf(kind string, item value) (name string, arguments []byte) {
 		return "local_shell", action.raw
 	case "shell_call":
 		var lines []string
-		for command := range action.get("commands").items() { // each in its own shell, so that none can quote the next
+
+		// Each command gets its own shell, so that none can quote the next.
+		for command := range action.get("commands").items() {
 			lines = append(lines, "bash -c '"+strings.ReplaceAll(command.text(), "'", `'\''`)+"'")
 		}
 		return "shell", marshal(object{"command": strings.Join(lines, "\n")})

@@ -56,6 +56,7 @@ func (s *Server) Audit(
 		got.Reason = reason
 		return got, nil
 	}
+
 	if _, _, refusal := receipt.plan(); refusal != nil {
 		return verdict(NotAuditable, refusal.Error())
 	}
@@ -91,6 +92,8 @@ func (s *Server) Audit(
 	}
 
 	got.Difference = mean(differences)
+
+	// If the answer claims to be whole, the token that ends it, which has no bytes, must be among the likely ones.
 	if receipt.Ended {
 		if top, err := s.predict(ctx, receipt.prefix(len(receipt.Tokens)), true); err != nil {
 			return got, err

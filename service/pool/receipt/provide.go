@@ -39,6 +39,8 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 		value := string(members[name])
 		oneChoice := name == "n" && value == "1"
 		noPenalty := strings.HasSuffix(name, "_penalty") && value == "0"
+
+		// A field with a neutral value changes nothing, so it does not prevent an audit.
 		if value == "null" || value == "[]" || oneChoice || noPenalty {
 			continue
 		}
@@ -56,9 +58,12 @@ func (r *Receipt) plan() (Sampling, map[string]any, error) {
 		_ = json.Unmarshal(members[name], &otherwise)
 		return otherwise
 	}
+
+	// Unless the request has a seed, it follows from the call's id.
 	hash := sha256.Sum256([]byte(domain + r.Call))
 	s := Sampling{Seed: binary.BigEndian.Uint32(hash[:]) >> 1, Temperature: max(number("temperature", 0.8), 0)}
-	if seed := number("seed", -1); seed >= 0 && seed < math.MaxUint32 { // llama.cpp takes the largest seed for "random"
+	// llama.cpp takes the largest seed for "random".
+	if seed := number("seed", -1); seed >= 0 && seed < math.MaxUint32 {
 		s.Seed = uint32(seed)
 	}
 

@@ -224,6 +224,7 @@ func (f files) LoadTable(ctx context.Context, id ice.Identifier) (*ice.Table, er
 	return t, err
 }
 
+// prepare creates the table unless it exists. It refuses a location to which it could not write safely.
 func (f files) prepare(
 	ctx context.Context,
 	id ice.Identifier,
@@ -237,7 +238,9 @@ func (f files) prepare(
 			"choose a path in ASCII without spaces, #, ? or %%, or make a link with such a path",
 			f.dir(id))
 	}
+
 	if strings.HasPrefix(f.root, "s3://") {
+		// A server with conditional writes refuses the probe the second time at the latest.
 		probe := func() error { return f.store(ctx).publish(ctx, f.root+"/.conditional-put", []byte("probe"), false) }
 		err := probe()
 		if err == nil {
@@ -264,6 +267,7 @@ func (f files) prepare(
 			t.Location())
 	}
 
+	// A conflict means that another writer has created the table, which is as good.
 	if err == nil || errors.Is(err, ErrConflict) {
 		_, err = f.hint(ctx, id)
 	}

@@ -125,6 +125,8 @@ func openWhole(store iceio.IO, name string, length int64) (iceio.File, error) {
 	return f, nil
 }
 
+// checkManifest checks a manifest's data files, and what it says about their partitions and rows. A false statement
+// gives an error that matches [ErrMisleading].
 func (t *Table) checkManifest(ctx context.Context, store iceio.IO, manifest iceberg.ManifestFile) error {
 	in, err := openWhole(store, manifest.FilePath(), manifest.Length())
 	if err != nil {
@@ -151,6 +153,8 @@ func (t *Table) checkManifest(ctx context.Context, store iceio.IO, manifest iceb
 			return err
 		}
 
+		// Engines skip files by their partition. So all rows must be of one day, which both the file's entry and the
+		// manifest's bounds must state.
 		day := number(times.low) / dayMicros
 		stated := f.Partition()[spec.Field(0).FieldID]
 		outside := func(s iceberg.FieldSummary) bool {
@@ -202,6 +206,8 @@ func (t *Table) checkFile(ctx context.Context, store iceio.IO, dataFile iceberg.
 		for i := range int(batch.NumRows()) {
 			addRow(group, batch, i)
 			addRow(whole, batch, i)
+
+			// At the end of a row group, its statistics in the footer are compared with the rows that were read.
 			if groups < len(footer.RowGroups) && group[0].count == footer.RowGroups[groups].NumRows {
 				fits = fits && groupFits(footer, groups, group)
 				groups++

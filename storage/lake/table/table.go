@@ -202,6 +202,7 @@ func (t *Table) plan(ctx context.Context) ([]ice.FileScanTask, error) {
 		}
 	}
 
+	// The library may cut a file into several tasks. One of them is kept, and widened to the whole file below.
 	tasks, err := t.ice.Scan().PlanFiles(ctx)
 	tasks = slices.CompactFunc(tasks, func(a, b ice.FileScanTask) bool {
 		return a.File.FilePath() == b.File.FilePath()

@@ -81,6 +81,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	return 1
 }
 
+// commands returns the tree of commands, whose flags set the fields of c.
 func (c *command) commands() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "bizra-lake",
@@ -115,6 +116,7 @@ row that differs. With --node or --backup, it also says how far the table is beh
 	}
 
 	root.AddCommand(export, verify)
+
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.nodes, "node", nil,
 		"URL of a node, or of several nodes of one region (default for export: "+
@@ -126,12 +128,14 @@ row that differs. With --node or --backup, it also says how far the table is beh
 		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
 	f.StringVar(&c.Token, "token", "", "reader token (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
+
 	f = export.Flags()
 	f.StringVar(&c.readerKey, "reader-key", "",
 		"reader key (file); the command creates and renews its tokens with it, so you do not need --token")
 	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
 	f.StringVar(&c.metrics, "metrics", "",
 		"with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
+
 	verify.Flags().StringVar(&c.only, "table", "", "check only this table, such as eu")
 	verify.Flags().BoolVar(&c.Moved, "moved", false,
 		"the lake is a copy: check its own files, which an engine reads only if it is told so too")
@@ -222,6 +226,8 @@ func (c *command) openSource(needed bool) (err error) {
 	return usage.Mark(err)
 }
 
+// export exports once, or with --every until the context ends. It prints the first result, and later ones only if they
+// fail or add entries.
 func (c *command) export(ctx context.Context, location string) error {
 	first := true
 	show := func(r lake.Report, err error) {
@@ -252,6 +258,7 @@ func (c *command) export(ctx context.Context, location string) error {
 				r.Location)
 		}
 	}
+
 	if c.every == 0 {
 		r, err := lake.Export(ctx, c.Config)
 		if err == nil {
