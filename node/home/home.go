@@ -426,3 +426,6 @@ func MirrorFolder(d *federation.Document, region string) string {
 	}
 	return filepath.Join(FolderMirrors, region+".mirror") // the suffix makes a name of only dots safe
 }
+
+// PackagedDir is the data directory of the systemd unit and of the container image.
+const PackagedDir = "/var/lib/bizra"

@@ -99,3 +99,7 @@ func (h *Home) Discard() error {
 	_ = os.Remove(h.Dir) // fails for a mount point
 	return err
 }
+
+// Default returns the data directory of a server that names none, below the folder of the user's nodes. There is only
+// one, so every command line finds the same node again.
+func Default(nodes string) string { return filepath.Join(nodes, "server") }

@@ -128,3 +128,6 @@ func (d Dir) Approver() (public federation.Key, found bool, err error) {
 	public, err = keyfile.PublicKey(d.Path(settings.FileApprover))
 	return public, err == nil, err
 }
+
+// Server returns the default data directory of `bizra node`.
+func (d Dir) Server() string { return home.Default(d.Path(Nodes)) }
