@@ -223,7 +223,7 @@ func TestFederationChanges(t *testing.T) {
 	}, func(t *testing.T, w *World) {
 		r := rand.New(rand.NewPCG(21, 1))
 		place := func(d *federation.Document, region federation.Region) {
-			d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == region.Name })
+			d.RemoveRegion(region.Name)
 			d.Regions = append(d.Regions, region)
 			slices.SortFunc(d.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
 		}
@@ -256,7 +256,7 @@ func TestFederationChanges(t *testing.T) {
 				w.agree(t, func(d *federation.Document) { place(d, region) })
 			case 2:
 				w.agree(t, func(d *federation.Document) {
-					d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == lost })
+					d.RemoveRegion(lost)
 				})
 			case 3:
 				joins = lost
@@ -309,7 +309,7 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 
 		for _, leaves := range slices.Backward(slices.Clone(w.names[3:6])) {
 			w.agree(t, func(d *federation.Document) {
-				d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == leaves })
+				d.RemoveRegion(leaves)
 			})
 			w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
 		}

@@ -237,7 +237,7 @@ Open %[4]s/ in a browser, or paste this into another terminal:
   bizra session open %[5]s --key %[6]s
   bizra session step %[5]s --key %[6]s%[7]s \
       --command 'go test ./...' --description 'Run the tests'
-  bizra bundle --session %[5]s --wait --out %[5]s.json
+  bizra bundle --session %[5]s --texts --wait --out %[5]s.json
   bizra verify %[5]s.json --federation %[8]s
   bizra market show
 

@@ -398,7 +398,9 @@ func (f *forger) successors() {
 	rotate := func(d *document, r *region) { d.SetKeys(r, keyOf("log"), keyOf("cosign")) }
 	const fails = "document"
 	f.chosen("a region joins", "", func(d *document, _ *region) { join(d, 3) })
-	f.chosen("a region leaves", "", func(d *document, _ *region) { d.Regions = d.Regions[:3] })
+	f.chosen("a region leaves", "", func(d *document, _ *region) { d.RemoveRegion("d") })
+	f.chosen("a region leaves without a trace", fails, func(d *document, _ *region) { d.Regions = d.Regions[:3] })
+	f.chosen("a removal that did not happen", fails, func(d *document, _ *region) { d.LastRemoval = d.Version })
 	f.chosen("a region gets new keys", "", rotate)
 	f.chosen("a region begins a new ledger without its market", "", func(_ *document, r *region) {
 		replace(r, 0)

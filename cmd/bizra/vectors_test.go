@@ -301,10 +301,47 @@ func (f *forger) chosenDocuments() {
 	f.add("a later document without endorsements", "document", first, with(firstDocument(second)))
 	f.add("a later document without the ones before", "document", first, f.step(second))
 	f.add("another second version than the trusted one", "document", first.Next(fsmtest.Unlimited), sound)
-	f.add("an earlier document than the trusted one", "document", second, f.step(first))
+	f.savedBundles(first, second, sound)
 	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts())))
 	two := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
 	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(two, 1, true, "a", "b", "c")))
+}
+
+// savedBundles adds bundles that are older than the trusted document. saved is one under the second version.
+func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certificate.Bundle) {
+	third := second.Next(fsmtest.Unlimited)
+	f.add("saved before the rules changed", "", second, f.step(first))
+	f.add("saved two versions ago", "", third, f.step(first))
+	f.add("saved with its documents", "", third, saved)
+
+	other := *saved
+	other.Documents = []fsm.Adoption{firstDocument(first.Next(fsmtest.Unlimited))}
+	f.add("saved with other documents than its own", "document", third, &other)
+
+	imitator := fsmtest.NewChild("twin", 4, fsmtest.Open, func(d *federation.Document) { d.Name = "test" })
+	f.add("an invented earlier document", "certificate", second, f.step(imitator.Federation))
+
+	// Regions a, b and c have signed, and keep their keys in each case.
+	left := second.Next(func(d *federation.Document) { d.RemoveRegion("d") })
+	rotated := second.Next(func(d *federation.Document) { d.SetKeys(&d.Regions[3], keyOf("log"), keyOf("cosign")) })
+	joined := second.Next(func(d *federation.Document) {
+		d.Regions = append(d.Regions, fsmtest.New(5, 1).Document.Regions[4])
+		d.Regions[4].Generation = d.Version
+	})
+	f.add("saved before a region left", "document", left.Next(fsmtest.Unlimited), saved)
+	f.add("saved before a region got new keys", "document", rotated.Next(fsmtest.Unlimited), saved)
+	f.add("saved before a region joined", "document", joined.Next(fsmtest.Unlimited), saved)
+	f.add("saved after a region left", "", left.Next(fsmtest.Unlimited), f.step(left))
+	f.add("saved after a region got new keys", "", rotated.Next(fsmtest.Unlimited), f.step(rotated))
+
+	// The thief of a replaced key can name any version.
+	replaced := second.Next(func(d *federation.Document) { d.SetKeys(&d.Regions[1], keyOf("log"), keyOf("cosign")) })
+	forged := f.step(first)
+	point := must(fsm.UnverifiedCheckpoint(forged.Certificate))
+	point.Document = replaced.Document.Version
+	point.DocumentDigest = replaced.Document.Digest()
+	forged.Certificate = f.sign(first, first.Document, point)
+	f.add("a replaced key names a version after its own", "certificate", replaced.Next(fsmtest.Unlimited), forged)
 }
 
 func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) fsm.Adoption {

@@ -42,7 +42,7 @@ func (f *forger) trees() {
 	f.addTree("three levels, with the document of the leaf", acme.Federation, b, "acme/a", 2, true)
 	f.add("three levels, with the document of a stranger", "document", fsmtest.NewChild("eve", 4).Federation, b)
 	f.add("three levels, with another document of the leaf's name", "document", fsmtest.NewChild("acme", 4).Federation, b)
-	f.add("three levels, with a later document of the leaf", "document", acme.Next(fsmtest.Stricter), b)
+	f.addTree("three levels, with a later document of the leaf", acme.Next(fsmtest.Stricter), b, "acme/a", 2, true)
 	f.add("no anchors in the list", "form", world, b, find(`"anchors":.*\]}}\],`, string(must(b.Marshal()))), `"anchors":[],`)
 	f.add("an anchor with an unknown member", "form", world, b, `"anchors":[{`, `"anchors":[{"child":"acme",`)
 	f.add("an anchor at position -0", "form", world, b, `"inclusion":{"index":2`, `"inclusion":{"index":-0`)
@@ -82,6 +82,7 @@ func (f *forger) treeShapes() {
 	b := testregion.Anchor(f.t, world, twin, f.step(twin.Federation))
 	f.addTree("a child with the name of the root", world, b, "test/a > twin > test/a", 0, true)
 	f.addTree("a child with the name of the root, with its own document", twin.Federation, b, "test/a", 1, true)
+	f.addTree("a child with the root's name, with its later document", twin.Next(fsmtest.Stricter), b, "test/a", 1, true)
 	lone := fsmtest.New(1, 1)
 	f.addTree("a root of one region", lone, testregion.Anchor(f.t, lone, twin, f.step(twin.Federation)), "test/a > twin > test/a", 0, false)
 
@@ -185,7 +186,7 @@ func (f *forger) forgedAnchors() {
 func TestVerifyPrintsThePath(t *testing.T) {
 	var file bundleVectors
 	vectors.Load(t, "bundles.json", &file)
-	example := find(`(?s)path: test/a\n.*?valid as an entry of [^,]*`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
+	example := find(`(?s)path: test/a\n.*?the signers executed the entry`, string(must(os.ReadFile("../../docs/reference/protocol.md"))))
 	for name, want := range map[string]string{
 		"three levels": example,
 		"three levels, with the document of the leaf": "levels above your document's federation: 2, not checked",
@@ -197,7 +198,7 @@ func TestVerifyPrintsThePath(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out bytes.Buffer
-		code := run(t.Context(), []string{"verify", "-", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &out)
+		code := run(t.Context(), []string{"verify", "-", "--verbose", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &out)
 		if code != exitOK || want == "" || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: exit code %d, want %q in:\n%s", name, code, want, &out)
 		}

@@ -29,6 +29,7 @@ import (
 type verifyOptions struct {
 	ledger       string
 	allowEarlier bool
+	verbose      bool
 	federation   string
 	pin          string
 }
@@ -39,15 +40,17 @@ func newVerifyCommand() *cobra.Command {
 		Use:   "verify BUNDLE",
 		Short: "Check a bundle against a federation document, offline",
 		Args:  takes("a bundle"),
-		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step,
-it prints what it checked, against what, and the result. BUNDLE may be - for standard input. verify also checks the
+		Long: `verify says whether a bundle is valid, who did what and when, and which regions signed. It needs only the
+federation document, and no node. --verbose adds each check. BUNDLE may be - for standard input. verify also checks the
 evidence against a region, which the page Network offers.
 
 You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
 
 Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures
-for the changes. If it uses an earlier one, it is not valid, because keys that were replaced or outvoted since can
-forge such a bundle. "bizra bundle" gets a new bundle for an old entry. If no node has the entry any more,
+for the changes. An earlier one counts if no region and no region's key has changed since. Otherwise the bundle is not
+valid, because keys that were replaced or outvoted can forge it.
+
+"bizra bundle" gets a new bundle for an old entry. If no node has the entry any more,
 --allow-earlier also trusts the keys of the earlier versions. They must be beside the document, as federation-1.json
 and so on. Nodes keep them in their homes.
 
@@ -71,6 +74,7 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		"`path` of the ledger that must have the entry (default: any region of the document)")
 	cmd.Flags().BoolVar(&opts.allowEarlier, "allow-earlier", false,
 		"also trust the keys of earlier versions of the document, even those that were replaced")
+	cmd.Flags().BoolVar(&opts.verbose, "verbose", false, "also print each check, and what it was compared with")
 	return cmd
 }
 
@@ -104,7 +108,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) error {
 	used, advice := chooseDocument(opts.federation, doc, data, opts.allowEarlier)
 	err = opts.verify(cmd, data, used, used != doc)
 	if err != nil && advice != "" {
-		err = fmt.Errorf("%w. The bundle is older than the document: %s", err, advice)
+		err = fmt.Errorf("%w. The bundle is from before a change of the regions or their keys: %s", err, advice)
 	}
 
 	// If the user has named another kind of file, saying so helps more than the failed step.
@@ -158,7 +162,8 @@ func findDocument(doc *federation.Document) string {
 }
 
 // chooseDocument returns the document with which to check a bundle. That is doc, unless the bundle names an earlier
-// version and that is allowed. It then looks for federation-1.json and so on beside doc, where nodes store them. advice
+// version with other keys and that is allowed.
+// It then looks for federation-1.json and so on beside doc, where nodes store them. advice
 // says what to do if doc is returned for an older bundle.
 func chooseDocument(
 	path string, doc *federation.Document, data []byte, allowEarlier bool,
@@ -166,7 +171,7 @@ func chooseDocument(
 	version, known := bundle.DocumentVersion(data, doc)
 
 	// The check reports a bundle that cannot be read.
-	if !known || version >= doc.Version {
+	if !known || version >= doc.KeysSince() {
 		return doc, ""
 	}
 	if !allowEarlier {
@@ -220,6 +225,8 @@ type verifyReport struct {
 	Above int                `json:"levels_not_checked,omitempty"` // above the document's federation
 	Steps []certificate.Step `json:"steps"`
 
+	// Summary is set for a valid bundle.
+	Summary *bundle.Summary `json:"summary,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
 	Inference *inferenceClaim `json:"inference,omitempty"`
 }
@@ -269,6 +276,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 		Steps:          found.Steps,
 		Attested:       found.Attested(),
 		Above:          found.Above,
+		Summary:        bundle.Summarize(found),
 	}
 
 	for i, l := range found.Path {
@@ -283,7 +291,13 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 		report.Inference = inferenceOf(e.Envelope.Payload.Data)
 	}
 
-	if err := show(cmd, report, report.writeTo); err != nil {
+	write := func(w io.Writer) {
+		report.writeAnswer(w)
+		if opts.verbose {
+			report.writeDetails(w)
+		}
+	}
+	if err := show(cmd, report, write); err != nil {
 		return err
 	}
 	return found.Err()
@@ -303,7 +317,47 @@ func inferenceOf(data pci.Value) *inferenceClaim {
 	return claim
 }
 
-func (v verifyReport) writeTo(w io.Writer) {
+// writeAnswer prints the verdict, what the entry says, and what the verdict does not cover.
+func (v verifyReport) writeAnswer(w io.Writer) {
+	says := "NOT VALID"
+	if v.Valid {
+		says = "valid"
+	}
+	if len(v.Path) > 1 {
+		says += " as an entry of " + v.Checkpoint.Origin
+	}
+
+	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",
+		says, v.Federation, v.Document, v.DocumentDigest)
+	if !v.Valid {
+		return
+	}
+
+	s := v.Summary
+	fmt.Fprintf(w, "who     %s\nwhat    %s\nwhen    %s\nsigned  %s\n", visible(s.Who), visible(s.What), s.When, s.Signed)
+
+	if v.Above > 0 {
+		fmt.Fprintf(w,
+			"levels above your document's federation: %d, not checked. "+
+				"Nothing shows here that its ledger was never rewritten\n",
+			v.Above)
+	}
+	if v.Earlier {
+		fmt.Fprintln(w,
+			"that is an earlier document than yours: whoever has its keys could have forged the bundle, "+
+				"even after they were replaced")
+	}
+	if !v.Attested && len(v.Path) > 1 {
+		fmt.Fprintln(w,
+			"not attested: a federation on the path has only one region, and no other has checked what it recorded")
+	} else if !v.Attested {
+		fmt.Fprintln(w, notAttested)
+	}
+}
+
+// writeDetails prints each check, a model's answer, and what each level of a tree proves.
+func (v verifyReport) writeDetails(w io.Writer) {
+	fmt.Fprintln(w)
 	for _, s := range v.Steps {
 		fmt.Fprintf(w, "%s: %s\n  checked  %s\n  against  %s\n  result   %s\n",
 			s.Name, s.Status, s.Checked, s.Against, s.Result)
@@ -315,36 +369,8 @@ func (v verifyReport) writeTo(w io.Writer) {
 			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered),
 			visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
 	}
-	if v.Valid && v.Above > 0 {
-		fmt.Fprintf(w,
-			"levels above your document's federation: %d, not checked. "+
-				"Nothing shows here that its ledger was never rewritten\n",
-			v.Above)
-	}
 
 	for _, l := range v.Path {
 		fmt.Fprintf(w, "path: %s\n  %s\n", l.Origin, l.Proves)
-	}
-
-	says := "NOT VALID"
-	if v.Valid {
-		says = "valid"
-	}
-	if len(v.Path) > 1 {
-		says += " as an entry of " + v.Checkpoint.Origin
-	}
-
-	fmt.Fprintf(w, "%s, by federation document %s, version %d, digest %s\n",
-		says, v.Federation, v.Document, v.DocumentDigest)
-	if v.Valid && v.Earlier {
-		fmt.Fprintln(w,
-			"that is an earlier document than yours: whoever has its keys could have forged the bundle, "+
-				"even after they were replaced")
-	}
-	if v.Valid && !v.Attested && len(v.Path) > 1 {
-		fmt.Fprintln(w,
-			"not attested: a federation on the path has only one region, and no other has checked what it recorded")
-	} else if v.Valid && !v.Attested {
-		fmt.Fprintln(w, notAttested)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 )
 
@@ -44,10 +45,17 @@ func (c *Chain) Next(trusted, was *federation.Document, a *fsm.Adoption) (*feder
 	return next, nil
 }
 
-// follow returns the document that a certificate names, which is the trusted one or a later one. The bundle's documents
-// end with it. Each must follow the one before it, also those that are older than the trusted one: no part of a bundle
-// can be changed unnoticed.
-func follow(trusted *federation.Document, version int64, documents []fsm.Adoption) (*federation.Document, error) {
+// hasSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and keys.
+func hasSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
+	return c.Federation() == doc.Name && doc.KeysSince() <= c.Document && c.Document < doc.Version
+}
+
+// follow returns the trusted document, or the later one to which a bundle's documents lead. They end with the one that
+// the checkpoint names. Each must follow the one before it, also those that are older than the trusted one: no part of
+// a bundle can be changed unnoticed.
+func follow(
+	trusted *federation.Document, point *checkpoint.Checkpoint, documents []fsm.Adoption,
+) (*federation.Document, error) {
 	var chain Chain
 	doc := trusted
 	var last *federation.Document
@@ -70,9 +78,13 @@ func follow(trusted *federation.Document, version int64, documents []fsm.Adoptio
 		last = next
 	}
 
-	if last != nil && last.Version != version {
+	if last != nil && last.Version != point.Document {
 		return nil, fmt.Errorf("the documents in the bundle end with version %d, but the certificate names version %d",
-			last.Version, version)
+			last.Version, point.Document)
+	}
+	if last != nil && last.Digest() != point.DocumentDigest {
+		return nil, fmt.Errorf("%w: the bundle has another version %d than its certificate names",
+			ErrOtherDocument, last.Version)
 	}
 	return doc, nil
 }

@@ -52,6 +52,7 @@ type BundleReport struct {
 	Cosigners  []string // regions, without the origin
 	Entry      *fsm.Entry
 	Session    *session.Session // nil if the bundle does not prove one
+	Texts      []detached.Text  // of the entry's proof, as far as the bundle discloses them
 }
 
 // Valid reports whether every step holds.
@@ -165,7 +166,7 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 	a.report.Steps = append(a.report.Steps, s)
 }
 
-// anchors follows the anchors, and finds the first level that names the trusted document. If none does, the root may
+// anchors follows the anchors, and finds the first level of the trusted federation. If there is none, the root may
 // name a later version.
 func (a *audit) anchors() (string, error) {
 	path, err := a.bundle.Chain().Path()
@@ -173,7 +174,7 @@ func (a *audit) anchors() (string, error) {
 		return "", err
 	}
 
-	above := max(0, slices.IndexFunc(path, func(l Level) bool { return l.Checkpoint.DocumentDigest == a.doc.Digest() }))
+	above := max(0, slices.IndexFunc(path, a.isTrusted))
 	a.report.Above = above
 	a.top = path[above].certificate
 	a.below = path[above+1:]
@@ -183,6 +184,17 @@ func (a *audit) anchors() (string, error) {
 
 	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document",
 		len(path), above+1), nil
+}
+
+// isTrusted reports whether a level is that of the trusted federation.
+func (a *audit) isTrusted(l Level) bool {
+	if !hasSameKeys(l.Checkpoint, a.doc) {
+		return l.Checkpoint.DocumentDigest == a.doc.Digest()
+	}
+
+	// The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
+	_, err := l.Checkpoint.CheckQuorum(l.certificate, a.doc)
+	return err == nil
 }
 
 // path refuses an entry of a ledger that the caller does not expect. A single operator can add a child that has no
@@ -196,6 +208,7 @@ func (a *audit) path() (string, error) {
 
 	a.report.Entry = nil
 	a.report.Session = nil
+	a.report.Texts = nil
 	if a.expected != "" {
 		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
 	}
@@ -212,13 +225,18 @@ func (a *audit) document() (string, error) {
 
 	trustedVersion := a.doc.Version
 	foreign := point.Federation() != a.doc.Name
-	a.doc, err = follow(a.doc, point.Document, a.documents)
+	a.doc, err = follow(a.doc, point, a.documents)
+
+	// The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
+	if err == nil && hasSameKeys(point, a.doc) {
+		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
+	}
 	if err == nil {
 		err = CheckDocument(point, a.doc)
 	}
 	if err != nil && len(a.below) > 0 {
 		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, "+
-			"or the very version that a level names", err)
+			"or a version with the keys of a level", err)
 	} else if err != nil && foreign {
 		err = fmt.Errorf(
 			"%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
@@ -236,9 +254,14 @@ func (a *audit) document() (string, error) {
 }
 
 func (a *audit) certificate() (string, error) {
-	c, cosigners, err := Verify(a.top, a.doc)
+	c, err := fsm.UnverifiedCheckpoint(a.top)
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	cosigners, err := c.CheckQuorum(a.top, a.doc)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 
 	a.report.Path = append(Path{{Checkpoint: c, Cosigners: cosigners}}, a.below...)
@@ -333,6 +356,8 @@ func (a *audit) texts() (string, error) {
 	if err := detached.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Texts); err != nil {
 		return "", err
 	}
+
+	a.report.Texts = a.bundle.Texts
 	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Texts)), nil
 }
 

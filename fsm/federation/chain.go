@@ -23,6 +23,7 @@ func (d *Document) Next() *Document {
 		Name:         d.Name,
 		Constitution: d.Constitution,
 		Regions:      slices.Clone(d.Regions),
+		LastRemoval:  d.LastRemoval,
 	}
 
 	for i := range next.Regions {
@@ -45,6 +46,22 @@ func (d *Document) SetKeys(r *Region, log, cosign Key) {
 	r.FormerLogKeys = append(r.FormerLogKeys, FormerKey{r.LogKey, d.Version - 1})
 	r.LogKey = log
 	r.CosignKey = cosign
+}
+
+// RemoveRegion removes a region from the federation. d must be the result of [Document.Next].
+func (d *Document) RemoveRegion(name string) {
+	d.Regions = slices.DeleteFunc(d.Regions, func(r Region) bool { return r.Name == name })
+	d.LastRemoval = d.Version
+}
+
+// KeysSince returns the first version that had the same regions, generations, log keys and cosign keys as this one.
+// A quorum under any version since then is also a quorum under this one.
+func (d *Document) KeysSince() int64 {
+	since := max(d.LastRemoval, 1)
+	for i := range d.Regions {
+		since = max(since, d.Regions[i].KeysSince())
+	}
+	return since
 }
 
 // CheckSuccessor checks that next may come in force after this document. It must be the next version of the same
@@ -96,6 +113,16 @@ func (d *Document) CheckSuccessor(next *Document) error {
 	if len(begins)+len(ends) > 1 {
 		return fmt.Errorf("it adds, replaces or gives new keys to the regions %q and removes %q: "+
 			"each version can do that with one region", begins, ends)
+	}
+
+	// A removed region leaves no other trace, and a verifier must know since when the regions are the same.
+	lastRemoval := d.LastRemoval
+	if len(ends) > 0 {
+		lastRemoval = next.Version
+	}
+	if next.LastRemoval != lastRemoval {
+		return fmt.Errorf("last_removal is %d: it must be %d, the last version that removed a region",
+			next.LastRemoval, lastRemoval)
 	}
 	return nil
 }
@@ -217,6 +244,7 @@ func (d *Document) CheckRecovery(next *Document) error {
 		Name:         next.Name,
 		Constitution: next.Constitution,
 		Regions:      []Region{region},
+		LastRemoval:  next.LastRemoval,
 	})
 }
 

@@ -115,6 +115,7 @@ type Document struct {
 	Name         string
 	Constitution constitution.Constitution
 	Regions      []Region // sorted by name
+	LastRemoval  int64    // the last version that removed a region; 0 if none did. See [Document.KeysSince]
 	form         *form    // nil unless the document was parsed
 }
 
@@ -236,6 +237,13 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	if format != documentFormat && format != marketFormat {
 		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
 			"a newer bizra may read it", format, documentFormat, marketFormat)
+	}
+
+	if d.LastRemoval != 0 || m.Has("last_removal") {
+		m.Int("last_removal", &d.LastRemoval)
+		if d.LastRemoval < 2 {
+			m.Fault("last_removal must be at least 2, and is left out if no region was ever removed")
+		}
 	}
 
 	m.Text("name", &d.Name, nameBytesMax)
@@ -397,6 +405,9 @@ func (d *Document) checkRegions() error {
 		return fmt.Errorf("federation document: version %d: "+
 			"every version but the first names the digest of the one before in previous; `bizra federation amend` makes it",
 			d.Version)
+	}
+	if d.LastRemoval > d.Version {
+		return fmt.Errorf("federation document: last_removal is %d, after its own version %d", d.LastRemoval, d.Version)
 	}
 	if !IsName(d.Name) {
 		return fmt.Errorf("federation document: name %q: "+nameForm, d.Name, nameBytesMax)

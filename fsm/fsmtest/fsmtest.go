@@ -273,6 +273,10 @@ func (s *Sender) Register(region string, agent *Sender) *pci.Envelope {
 func (f *Federation) Next(change func(*federation.Document)) *Federation {
 	d := f.Document.Next()
 	change(d)
+	if len(d.Regions) < len(f.Document.Regions) {
+		d.LastRemoval = d.Version
+	}
+
 	again := *f
 	again.Document = d
 	return &again

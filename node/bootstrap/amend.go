@@ -59,7 +59,7 @@ func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyF
 			return nil, nil, usage.Errorf("--remove-region %q: the document has the regions %s",
 				name, strings.Join(was.RegionNames(), ", "))
 		}
-		next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
+		next.RemoveRegion(name)
 	}
 
 	keys, err := a.changeKeys(next)

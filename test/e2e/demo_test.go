@@ -341,13 +341,13 @@ func (d *demo) verifyOffline() {
 	var verdict string
 	for _, file := range d.bundles {
 		var valid bool
-		_, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "\nvalid, by federation document demo")
+		_, verdict, valid = strings.Cut(d.a.MustBizra("verify", file, "--federation", d.a.Document), "valid, by federation document demo")
 		if !valid {
 			d.t.Errorf("%s is not valid by the document", file)
 		}
 	}
 
-	tell("   The bundle is valid, by federation document demo%s", strings.TrimRight(verdict, "\n"))
+	tell("   The bundle is valid, by federation document demo%s", strings.ReplaceAll(strings.TrimSpace(verdict), "\n", "\n     "))
 	text, err := os.ReadFile(d.bundles[0])
 	tampered := bytes.ReplaceAll(text, []byte("s-1"), []byte("s-9"))
 	if err := errors.Join(err, os.WriteFile(d.path("tampered.json"), tampered, 0o600)); err != nil || bytes.Equal(tampered, text) {

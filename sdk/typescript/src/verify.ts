@@ -4,8 +4,8 @@ import { checkEntry, checkInclusion, descend, describe, includedMembers, path, t
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
 import { checkSignature, checkTexts, readSession, type readEntry, type Session } from "./verify/entry.js";
-import { adoption, follow, readDocument } from "./verify/federation.js";
-import { canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
+import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
+import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
 export type { Level };
 export type { Session, Tip } from "./verify/entry.js";
@@ -82,14 +82,22 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     holds("the bundle has format 2, and nothing unknown or repeated");
 
     name = b.anchors ? "anchors" : "document";
-    const levels = descend(b.certificate, b.anchors ?? []), above = Math.max(0, levels.findIndex((l) => l.digest === trusted.digest));
+    const levels = descend(b.certificate, b.anchors ?? []);
+    // The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
+    const isTrusted = (l: typeof levels[0]) => hasSameKeys(l, trusted) ? attempt(() => checkCertificate(l, trusted)) : l.digest === trusted.digest;
+    const above = Math.max(0, levels.findIndex(isTrusted));
     const top = levels[above], c = levels[levels.length - 1];
     if (b.anchors) holds(`they connect ${levels.length} levels; the next steps verify level ${above + 1} with the given document`);
 
     name = "document";
-    const d = follow(trusted, top.version, above ? [] : b.documents);
-    need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under another document: version ${top.version}, digest ${top.digest}`);
-    holds(`the certificate names ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
+    const d = follow(trusted, top, above ? [] : b.documents);
+    if (hasSameKeys(top, d)) {
+      // The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
+      holds(`the certificate names version ${top.version}, which had the same regions and keys`);
+    } else {
+      need(top.origin.startsWith(d.name + "/") && top.version === d.version && top.digest === d.digest, `${top.origin} signed under another document: version ${top.version}, digest ${top.digest}`);
+      holds(`the certificate names ${d.version === trusted.version ? "the given document" : `version ${d.version}, which was adopted after the given document`}`);
+    }
 
     name = "certificate";
     const cosigners = checkCertificate(top, d);

@@ -15,9 +15,11 @@ class Document:
         self.name: str = value["name"]
         self.version: int = value["version"]
         self.previous: str | None = value.get("previous")
+        self.last_removal: int = value.get("last_removal", 0)
         self.digest = hash_without(b"bizra-federation-v1:", value)
         self.regions: dict[str, Object] = {region["name"]: region for region in value["regions"]}
         need(self.version <= 2**53 and (self.version == 1) == (self.previous is None), "version and previous do not fit")
+        need(self.last_removal != 1 and self.last_removal <= self.version, "last_removal does not fit the version")
         need(value["format"] == 1 + any("market" in r for r in value["regions"]), "the document has the wrong format")
         need([r["name"] for r in value["regions"]] == sorted(self.regions), "the regions are not sorted, each once")
         voters = [voter for r in value["regions"] for voter in r["voters"]]
@@ -38,6 +40,14 @@ class Document:
         need(len(set(retired) - set(keys)) == len(retired), "a key is retired twice, or is not the key of a node")
         return [*keys, *(key["key"] for key in former)]
 
+    def has_keys_of(self, name: str, version: int) -> bool:
+        """Returns whether a version of a federation is earlier than this one, and had the same regions and keys."""
+        changes = [self.last_removal]
+        for region in self.regions.values():
+            changes.append(region.get("generation", 1))
+            changes.extend(key["until"] + 1 for key in region.get("former_log_keys", []))
+        return name == self.name and max(changes) <= version < self.version
+
     def origin(self, region: str) -> str:
         generation = self.regions[region].get("generation")
         return f"{self.name}/{region}" + (f"/{generation}" if generation else "")
@@ -51,17 +61,33 @@ def check_signature(envelope: Object) -> None:
     )
 
 
-def follow(trusted: Document, adoptions: list[Object]) -> Document:
-    """Returns the last of a bundle's documents. Each must follow the one before it, and the trusted one must be among them."""
-    if not adoptions:
+def follow(trusted: Document, named: tuple[str, int, str], adoptions: list[Object]) -> Document:
+    """Returns the document whose keys must have signed a certificate. `named` is the name, version and digest in that."""
+    chain = _chain(trusted, adoptions)
+    last = chain[-1] if chain else trusted
+    names_last = named == (last.name, last.version, last.digest)
+
+    # Only the keys of the trusted document count for an earlier certificate, so a former quorum gains nothing here.
+    if trusted.has_keys_of(named[0], named[1]):
+        need(names_last or not chain, "the documents of the bundle do not end with that of the certificate")
         return trusted
-    need(len(adoptions[0]) == 1, "the first document must have no signatures")
+
+    advice = "If that is an earlier one, get a new bundle with `bizra bundle`"
+    starts_trusted = not chain or trusted.digest in (d.digest for d in chain)
+    need(names_last and starts_trusted, f"the certificate names another document. {advice}")
+    return last
+
+
+def _chain(trusted: Document, adoptions: list[Object]) -> list[Document]:
+    """Returns the documents of a bundle. Each must follow the one before it."""
+    need(not adoptions or len(adoptions[0]) == 1, "the first document must have no signatures")
     chain = [Document(adoption["document"]) for adoption in adoptions]
-    need(trusted.digest in (d.digest for d in chain), "the trusted document is not among those of the bundle")
     alone = False  # the verifier relied on one region before the last change
     for was, new, adoption in zip(chain, chain[1:], adoptions[1:], strict=False):
         need((new.name, new.version, new.previous) == (was.name, was.version + 1, was.digest), "a document follows another one")
         need(sum(_changes(was, new, name) for name in was.regions | new.regions) <= 1, "several regions change at once")
+        removes = bool(was.regions.keys() - new.regions.keys())
+        need(new.last_removal == (new.version if removes else was.last_removal), "last_removal names the wrong version")
         vouched = trusted.version >= new.version
         if "proof" in adoption:
             need(len(was.regions) == 1 or alone or vouched, "nothing proves that the removed region never voted")
@@ -69,7 +95,7 @@ def follow(trusted: Document, adoptions: list[Object]) -> Document:
         else:
             _check_endorsements(was, new, adoption)
         alone = len(was.regions) == 1 and not vouched
-    return chain[-1]
+    return chain
 
 
 def _changes(was: Document, new: Document, name: str) -> bool:

@@ -141,7 +141,14 @@ _REGION = {
     "voters": Many({"name": "[a-z0-9.-]{1,80}", "key": KEY, "addresses": Many(_address, 8)}, 5),
     "market?": {"resources": lambda v: v and fits(v, _OFFERS), "supply_micro": range(10**6, 2**53 + 1)},
 }
-DOCUMENT = {"format version": FROM_1, "previous?": KEY, "name": NAME, "constitution": is_object, "regions": Many(_REGION, 149, 1)}
+DOCUMENT = {
+    "format version": FROM_1,
+    "previous?": KEY,
+    "last_removal?": FROM_1,
+    "name": NAME,
+    "constitution": is_object,
+    "regions": Many(_REGION, 149, 1),
+}
 
 _COSIGNERS = {"at": INT, "signatures": Many({"operator": HASH, "signature": SIGNATURE}, 16)}
 _ADOPT = {"region": NAME, "version": INT, "digest": HASH, "cosigners?": _COSIGNERS}

@@ -72,12 +72,10 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
             levels.append(_anchored(anchor, levels[-1]))
         for level in levels if "anchors" in b else []:
             _check_signers(level)
-    above = next((i for i, level in enumerate(levels) if level.document[2] == trusted.digest), 0)
+    above = next((i for i, level in enumerate(levels) if _is_trusted(level, trusted)), 0)
     levels, checkpoint = levels[above:], levels[-1]
     with _step("document"):
-        named = follow(trusted, [] if above else b["documents"])
-        same = levels[0].document == (named.name, named.version, named.digest)
-        need(same, "the certificate names another document. If that is an earlier one, get a new bundle with `bizra bundle`")
+        named = follow(trusted, levels[0].document, [] if above else b["documents"])
     with _step("certificate"):
         _check_quorum(levels[0], named)
     entry, texts = b["entry"], b.get("texts", [])
@@ -190,6 +188,20 @@ def _anchored(anchor: Object, above: _Checkpoint) -> _Checkpoint:
     forms.check(data, forms.ANCHOR, "anchor")
     need(data["region"] == above.region and not proof["payload"]["state_hash"], "an anchor has another region, or a state hash")
     return _checkpoint(data["certificate"])._replace(child=data["child"])
+
+
+def _is_trusted(level: _Checkpoint, trusted: Document) -> bool:
+    """Returns whether a level is that of the trusted federation."""
+    name, version, digest = level.document
+    if not trusted.has_keys_of(name, version):
+        return digest == trusted.digest
+
+    # The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
+    try:
+        _check_quorum(level, trusted)
+    except ValueError:
+        return False
+    return True
 
 
 def _path(levels: list[_Checkpoint]) -> Iterator[tuple[str, str]]:

@@ -23,7 +23,8 @@ const region = object({
   market: optional(object({ supply_micro: int(1_000_000n, exactMax),
     resources: where(object(all(optional(offer), resources)), "not empty", (offers) => Object.values(offers).some(Boolean)) })),
 });
-const members = object({ format: int(1n, 2n), name, version: int(1n, exactMax), previous: optional(where(key, "a digest", (k) => k !== noKey)), constitution: anyObject, regions: list(region, 149, 1) });
+const members = object({ format: int(1n, 2n), name, version: int(1n, exactMax), previous: optional(where(key, "a digest", (k) => k !== noKey)),
+  last_removal: optional(int(2n)), constitution: anyObject, regions: list(region, 149, 1) });
 type Region = ReturnType<typeof region>;
 export type Document = ReturnType<typeof readDocument>;
 
@@ -37,6 +38,7 @@ export function readDocument(input: string | Uint8Array) {
   const keys = [noKey, ...d.regions.flatMap(keysOf), ...[...voters, ...d.regions.flatMap((r) => r.former_log_keys ?? [])].map((k) => k.key)];
   need((d.format === 2n) === d.regions.some((r) => r.market), "a document has format 2 exactly if a region has a market");
   need((d.version === 1n) === !d.previous, "every version but the first must name the previous one");
+  need((d.last_removal ?? 0n) <= d.version, "last_removal is after the document's own version");
   need(ascending(d.regions.map((r) => r.name)), "the regions must be sorted by name, each once");
   need(distinct(keys) && distinct(voters.map((v) => v.name)), "a key or the name of a voter occurs twice, or a key is empty");
   for (const r of d.regions) {
@@ -67,7 +69,9 @@ function checkRegion(was: Document, r: Region, version: bigint): boolean {
 
 function checkSuccessor(was: Document, next: Document) {
   need(next.name === was.name && next.version === was.version + 1n && next.previous === was.digest, `version ${next.version} does not follow the document before it`);
-  const changed = next.regions.filter((r) => checkRegion(was, r, next.version)).length + was.regions.filter((r) => !regionOf(next, r.name)).length;
+  const removed = was.regions.filter((r) => !regionOf(next, r.name)).length;
+  const changed = next.regions.filter((r) => checkRegion(was, r, next.version)).length + removed;
+  need(next.last_removal === (removed ? next.version : was.last_removal), `version ${next.version} has the wrong last_removal`);
   need(changed <= 1, `version ${next.version} changes more than one region`);
 }
 
@@ -118,8 +122,19 @@ function checkChoice(was: Document, next: Document, { endorsements = [], round }
   }
 }
 
-/** follow returns the newest document that the adoptions lead to from the trusted one. They must end with version. */
-export function follow(trusted: Document, version: bigint, adoptions: Adoption[]): Document {
+/** What a checkpoint says about its document. */
+interface Named { origin: string; version: bigint; digest: string }
+
+/** hasSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and keys. */
+export function hasSameKeys({ origin, version }: Named, d: Document): boolean {
+  const generations = d.regions.map((r) => r.generation ?? 1n);
+  const rotations = d.regions.flatMap((r) => r.former_log_keys ?? []).map((k) => k.until + 1n);
+  const changes = [d.last_removal ?? 1n, ...generations, ...rotations];
+  return origin.startsWith(d.name + "/") && version < d.version && changes.every((change) => change <= version);
+}
+
+/** follow returns the newest document that the adoptions lead to from the trusted one. They must end with the named one. */
+export function follow(trusted: Document, { version, digest }: Named, adoptions: Adoption[]): Document {
   let reached = trusted, last: Document | undefined;
   let alone = false; // the verifier relied on one region before the last change; that region may remove the one that it added
   for (const a of adoptions) {
@@ -136,5 +151,6 @@ export function follow(trusted: Document, version: bigint, adoptions: Adoption[]
     last = next;
   }
   need(!last || last.version === version, `the documents in the bundle end with version ${last?.version}, but the certificate names version ${version}`);
+  need(!last || last.digest === digest, `the bundle has another version ${version} than its certificate names`);
   return reached;
 }

@@ -1,0 +1,137 @@
+package bundle
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+)
+
+// textBytesMax limits each text of a proof in a summary.
+const textBytesMax = 200
+
+// Summary says for people what a valid bundle proves. What contains words that the proof's sender has chosen, so
+// escape it before you print it.
+type Summary struct {
+	Who    string `json:"who"`    // the sender of the proof
+	What   string `json:"what"`   // the region's verdict, and what the sender has signed
+	When   string `json:"when"`   // by the region's clock, and the position in its ledger
+	Signed string `json:"signed"` // the regions in the certificate
+}
+
+// Summarize returns what a bundle proves, or nil if it is not valid.
+func Summarize(r *Report) *Summary {
+	if !r.Valid() {
+		return nil
+	}
+
+	entry := r.Entry
+	at := time.UnixMilli(entry.ClockMillis()).UTC().Format(time.DateTime)
+	s := &Summary{
+		When:   fmt.Sprintf("%s UTC, as entry %d of region %s", at, entry.Index, entry.Region),
+		Signed: "by region " + entry.Region + " alone",
+	}
+	if len(r.Cosigners) > 0 {
+		s.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again", entry.Region, format.List(r.Cosigners))
+	}
+
+	proof := entry.Envelope
+	if proof == nil {
+		s.Who = "region " + entry.Region + " itself"
+		s.What = fmt.Sprintf("an entry of the kind %s", entry.Kind)
+		return s
+	}
+
+	// The verdict comes first, so that no text of the sender can pass for it.
+	verdict := "accepted"
+	if entry.Outcome.Code != pci.Success {
+		verdict = "DENIED (" + entry.Outcome.Reason + ")"
+	}
+
+	s.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
+	s.What = verdict + ": " + request(proof, r.Texts)
+	return s
+}
+
+// request says what a proof asks for.
+func request(proof *pci.Envelope, texts []detached.Text) string {
+	name := proof.Payload.Action
+	data := proof.Payload.Data
+	words := action.Of(name).Words
+
+	switch {
+	case name == action.SessionTransition:
+		return step(data, texts)
+	case action.SessionFamily.Has(name):
+		return words.Do + " session " + data.At("session").String()
+	case words.Object == "":
+		return name
+	}
+
+	for _, field := range []string{"agent_id", "name", "child", "owner"} {
+		if subject := data.At(field).String(); subject != "" && words.BeforeName != "" {
+			return words.Do + " " + words.BeforeName + " " + subject
+		}
+	}
+	return words.Do + " " + words.Object
+}
+
+// step says what a transition does, with its input and description if the bundle has them.
+func step(data pci.Value, texts []detached.Text) string {
+	says := data.At("operation").String()
+	if says == "" {
+		says = "a step"
+	}
+
+	input, inputWithheld := textOf(data.At("input"), texts)
+	if input != "" {
+		says += fmt.Sprintf(" %q", format.Clip(commandOf(input), textBytesMax))
+	}
+
+	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)
+	if description != "" {
+		says += fmt.Sprintf(", described as %q", format.Clip(description, textBytesMax))
+	}
+
+	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), data.At("to").String())
+	if inputWithheld || descriptionWithheld {
+		says += "; `bizra bundle --texts` adds its texts"
+	}
+	return says
+}
+
+// textOf returns the text of a field. withheld is true if the field is a digest whose text the bundle lacks.
+func textOf(field pci.Value, texts []detached.Text) (text string, withheld bool) {
+	digest, isDigest := detached.ParseDigest(field)
+	if !isDigest && field.Kind() == pci.ObjectKind {
+		return string(field.AppendCanonical(nil)), false
+	}
+	if !isDigest {
+		return field.String(), false
+	}
+
+	for i := range texts {
+		if texts[i].Sum() == digest.SHA256 {
+			return texts[i].Text, false
+		}
+	}
+	return "", true
+}
+
+// commandOf returns the command of an input that has nothing else, and any other input unchanged.
+func commandOf(input string) string {
+	parsed, err := pci.Parse([]byte(input), pci.Limits{BytesMax: 2 * len(input), DepthMax: 2})
+	if err != nil {
+		return input
+	}
+
+	fields := pci.ReadObject(parsed)
+	command := fields.Text("command", len(input))
+	if fields.Done() != nil {
+		return input
+	}
+	return command
+}

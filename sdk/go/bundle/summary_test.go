@@ -1,0 +1,43 @@
+package bundle
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestAStepIsToldWithItsTexts(t *testing.T) {
+	const session = " (session s1, to computing)"
+	for _, c := range []struct {
+		input     string
+		disclosed bool
+		want      string
+	}{
+		{`{"command":"go test ./..."}`, true, `run "go test ./..."` + session},
+		{`{"command":"go test ./..."}`, false, "run" + session + "; `bizra bundle --texts` adds its texts"},
+		{`{"command":"ls","cwd":"/"}`, true, `run "{\"command\":\"ls\",\"cwd\":\"/\"}"` + session},
+		{`{"command":"rm","command":"ls"}`, true, `run "{\"command\":\"rm\",\"command\":\"ls\"}"` + session},
+		{"x\nsigned  by all", true, `run "x\nsigned  by all"` + session},
+	} {
+		text := detached.Text{Text: c.input}
+		digest, err := text.Digest()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		fields := map[string]any{"session": "s1", "to": "computing", "operation": "run", "input": digest.Fields()}
+		data, err := pci.FromGo(fields)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var texts []detached.Text
+		if c.disclosed {
+			texts = append(texts, text)
+		}
+		if got := step(data, texts); got != c.want {
+			t.Errorf("the input %q is told as %s, want %s", c.input, got, c.want)
+		}
+	}
+}
