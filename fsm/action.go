@@ -255,7 +255,7 @@ func managedAgentID(o *pci.Object) string {
 	id := agentID(o)
 	if isChildAgent(id) {
 		o.Fault("data.agent_id: an id that begins with %s belongs to a child federation; "+
-			"use `bizra child add` or `bizra child remove`", childAgentPrefix)
+			"use `bizra federation child add` or `bizra federation child remove`", childAgentPrefix)
 	}
 	return id
 }

@@ -171,7 +171,7 @@ func (m *Machine) checkRetired(next *federation.Document) error {
 		if own.IsRetired(v.NodeKey) && !m.region.IsRetired(v.NodeKey) {
 			return pci.Rejectf(pci.RejectSchema,
 				"the document cannot be adopted: it retires %s, which is still a voter; "+
-					"run `bizra voter remove` or `bizra voter replace` first", v.Name)
+					"run `bizra region remove` or `bizra region replace` first", v.Name)
 		}
 	}
 

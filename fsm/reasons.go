@@ -168,9 +168,9 @@ var sentences = map[string]string{
 		"GET /v1/federation shows it.",
 	reasonChildExists: "A child has or had this name, and a name is never used twice; choose another one.",
 	ReasonChildUnknown: "No child has this name in this region; " +
-		"`bizra child list` shows the names that its operators have registered.",
+		"`bizra federation child list` shows the names that its operators have registered.",
 	ReasonChildRemoved: "An operator has removed this child; " +
-		"register it anew under another name with `bizra child add`.",
+		"register it anew under another name with `bizra federation child add`.",
 	reasonChildrenFull: fmt.Sprintf(
 		"A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
 	reasonChildTooLarge: fmt.Sprintf(
@@ -197,7 +197,7 @@ var sentences = map[string]string{
 		"send it without the lines of witnesses.",
 	reasonAnchorOrigin: "A region of a child may anchor only its own ledger.",
 	ReasonAnchorGeneration: "The region has begun a new generation, which cannot continue its anchors; " +
-		"register the child anew under another name with `bizra child add`.",
+		"register the child anew under another name with `bizra federation child add`.",
 	ReasonAnchorDocument: "The certificate names another document of the child than the parent knows; " +
 		"send child.adopt first, or wait for a newer certificate.",
 	ReasonAnchorNotNewer: "The parent already has this anchor, or one of a longer ledger; " +

@@ -26,7 +26,7 @@ func TestBizra(t *testing.T) {
 			"bizra check 'rm -rf ~'", "bizra check 'bizra down'", "bizra verify a.json",
 			"bizra bundle --session build-17", "bizra session show down",
 			"bizra hook status", "bizra hook test events.jsonl", "bizra submit a.json", "bizra dev",
-			"bizra node --home dev/a", "go run ./cmd/bizra status",
+			"bizra node --data-dir dev/a", "go run ./cmd/bizra status",
 			"go build -o /tmp/b ./cmd/bizra && /tmp/b status", "tmux new -d 'bizra dev'", "which bizra",
 			"bizra up --help", "bizra help join", "bizra constitution lint a.yaml", "bizra --version", "bizra",
 			"for c in status doctor; do bizra $c; done", "bizra models",

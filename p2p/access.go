@@ -32,7 +32,7 @@ const (
 // Roles returns all roles.
 func Roles() []Role { return []Role{Stranger, Client, Foreign, Member, Voter} }
 
-// String returns the name used in logs, by `bizra peers` and in docs/reference/network.md.
+// String returns the name used in logs, by `bizra region nodes` and in docs/reference/network.md.
 func (r Role) String() string {
 	return [...]string{Stranger: "stranger", Client: "client", Foreign: "foreign", Member: "member", Voter: "voter"}[r]
 }

@@ -541,7 +541,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 				logged := child.warnings.Load()
 				parent.requests.Store(0)
 				<-time.After(3 * time.Minute)
-				if s := child.status("a"); !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "`bizra child add`") {
+				if s := child.status("a"); !strings.Contains(s.Error, c.says) || !strings.Contains(s.Error, "`bizra federation child add`") {
 					t.Errorf("the error is %q, want %q and what to do", s.Error, c.says)
 				}
 				if more, requests := child.warnings.Load()-logged, parent.requests.Load(); logged == 0 || more > 0 || requests == 0 || requests > 24 {

@@ -116,7 +116,7 @@ func TestProcess(t *testing.T) {
 	}
 
 	harmless := func(when string) {
-		if out := answer(before("t1", "ls"), "--home", home); out != "{}\n" {
+		if out := answer(before("t1", "ls"), "--data-dir", home); out != "{}\n" {
 			t.Errorf("%s, a harmless call: %s", when, out)
 		}
 	}

@@ -42,13 +42,13 @@ it also counts the texts that are present, damaged and missing.
 Name the federation document that you trust with --federation. Without it, audit believes the document that the node
 sends.
 
-To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --dir, the
+To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --data-dir, the
 next audit continues where this one ended, even after an interruption.
 
 Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
-		Example: `  bizra audit --backup /backup/eu --federation federation.json
-  bizra audit --node http://127.0.0.1:8420 --federation federation.json --dir audit-eu
-  bizra audit --node http://10.0.0.7:8420 --federation federation.json \
+		Example: `  bizra ledger audit --backup /backup/eu --federation federation.json
+  bizra ledger audit --node http://127.0.0.1:8420 --federation federation.json --data-dir audit-eu
+  bizra ledger audit --node http://10.0.0.7:8420 --federation federation.json \
       --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: opts.run,
 	}
@@ -56,12 +56,12 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 	opts.addNodeFlag(cmd)
 	addBackupFlag(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
-	cmd.Flags().StringVar(&opts.dir, "dir", "", "folder for the progress of the audit; the next audit continues there")
+	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder for the progress of the audit; the next audit continues there")
 	opts.addTokenFlag(cmd)
 	return cmd
 }
 
-// auditReport is the output of `bizra audit --json`.
+// auditReport is the output of `bizra ledger audit --json`.
 type auditReport struct {
 	Backup *backup.Contents `json:"backup,omitempty"`
 

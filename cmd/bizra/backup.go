@@ -43,7 +43,7 @@ func newBackupCommand() *cobra.Command {
 documents and the texts beside proofs. It checks everything against the newest certificate before it writes it. Run it
 again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
-Any tool can copy the directory to other storage. "bizra audit --backup DIR" checks it, and "bizra restore"
+Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and "bizra ledger restore"
 makes a node from it.
 
 Reading entries needs a reader key unless they are public ("bizra node --reader").
@@ -51,8 +51,8 @@ Reading entries needs a reader key unless they are public ("bizra node --reader"
 The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region
 has no leader. With --every, the command ends if the node refuses its token, or after another failure that will not
 pass by itself.`,
-		Example: `  bizra backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
-  bizra backup --out /backup/eu --reader-key reader.key --every 10m`,
+		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
+  bizra ledger backup --out /backup/eu --reader-key reader.key --every 10m`,
 		RunE: opts.run,
 	}
 
@@ -145,7 +145,7 @@ type restoreOptions struct {
 func newRestoreCommand() *cobra.Command {
 	opts := &restoreOptions{}
 	cmd := &cobra.Command{
-		Use:   "restore DIR --home HOME",
+		Use:   "restore DIR --data-dir HOME",
 		Short: "Make a node from a backup",
 		Args:  takes("the directory of a backup"),
 		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit
@@ -157,11 +157,11 @@ region can continue from this home: "bizra region recover". What the region reco
 It can do without hashes, older certificates and texts that are damaged, and says so.
 
 HOME must be empty or missing, or be the home of a member that has never run ("bizra federation invite").`,
-		Example: `  bizra restore /backup/eu --home eu-4 --operator-key operators/eu.key`,
+		Example: `  bizra ledger restore /backup/eu --data-dir eu-4 --operator-key operators/eu.key`,
 		RunE:    opts.run,
 	}
 
-	neededFlag(cmd, &opts.home, "home", "home to create for the node", "name the home to create")
+	neededFlag(cmd, &opts.home, "data-dir", "home to create for the node", "name the home to create")
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
 		"key file of an operator of the region, who invites the new node")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -169,7 +169,7 @@ HOME must be empty or missing, or be the home of a member that has never run ("b
 	return cmd
 }
 
-// restored is the output of `bizra restore --json`.
+// restored is the output of `bizra ledger restore --json`.
 type restored struct {
 	Home       string `json:"home"`
 	Federation string `json:"federation"`
@@ -219,8 +219,8 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
 
-If the region still runs:   bizra node --home %s --join %s
-If all its voters are lost: bizra region recover --home %s --backup %s --operator-key %s
+If the region still runs:   bizra node --data-dir %s --join %s
+If all its voters are lost: bizra region recover --data-dir %s --backup %s --operator-key %s
 `,
 		r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(opts.home),
 		voterAddress(report.Document, r.Region), format.Shell(opts.home), format.Shell(args[0]),

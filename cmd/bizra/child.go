@@ -22,8 +22,8 @@ func newChildCommand() *cobra.Command {
 which checks that the ledger only grew. A step anywhere in the tree can then be verified with the root's document.
 
 These commands ask a node of the parent's region.`,
-		`  bizra child add shop/federation.json --operator-key operators/eu.key
-  bizra child list`,
+		`  bizra federation child add shop/federation.json --operator-key operators/eu.key
+  bizra federation child list`,
 		newChildAddCommand(), newChildRemoveCommand(), newChildListCommand())
 }
 
@@ -44,10 +44,10 @@ func newChildAddCommand() *cobra.Command {
 anchor under the child's name, so compare its digest with the child's operators first: "bizra federation show
 DOCUMENT" prints it.
 
-The child sends its later documents by itself. A region never uses a name twice, not even after "bizra child remove".`,
-		Example: `  bizra child add shop/federation.json --operator-key operators/eu.key \
+The child sends its later documents by itself. A region never uses a name twice, not even after "bizra federation child remove".`,
+		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
       --node https://eu1.example.org:8420
-  bizra child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
+  bizra federation child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
 		RunE: opts.onNode(opts.run),
 	}
 
@@ -113,7 +113,7 @@ func newChildRemoveCommand() *cobra.Command {
 		Args:  takes("the name of a child"),
 		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
 earlier anchors stay valid.`,
-		Example: "  bizra child remove shop --operator-key operators/eu.key",
+		Example: "  bizra federation child remove shop --operator-key operators/eu.key",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
 			return opts.asOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])
 		}),
@@ -130,7 +130,7 @@ func newChildListCommand() *cobra.Command {
 		Use:     "list",
 		Short:   "List the children of a region, with their last anchors",
 		Args:    takes(),
-		Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
+		Example: "  bizra federation child list\n  bizra federation child list --json   # with the anchor of each region",
 		RunE:    shows(opts, (*client.Client).TreeSummary, printChildren),
 	})
 }

@@ -18,10 +18,10 @@ import (
 func newConstitutionCommand() *cobra.Command {
 	return group("constitution", "Check, test and explain a constitution, and put it in force",
 		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
-part of the federation document; "bizra constitution use" puts a changed one in force.`,
+part of the federation document; "bizra constitution apply" puts a changed one in force.`,
 		`  bizra constitution lint policy.yaml
   bizra constitution test policy.yaml --cases cases/
-  bizra constitution use policy.yaml`,
+  bizra constitution apply policy.yaml`,
 		newConstitutionDefaultCommand(), newConstitutionLintCommand(),
 		newConstitutionTestCommand(), newConstitutionExplainCommand(), newConstitutionUseCommand())
 }

@@ -27,16 +27,16 @@ type constitutionUseOptions struct {
 func newConstitutionUseCommand() *cobra.Command {
 	opts := &constitutionUseOptions{}
 	cmd := &cobra.Command{
-		Use:   "use FILE",
+		Use:   "apply FILE",
 		Short: "Put a constitution in force in your region",
 		Args:  takes("a constitution"),
-		Long: `use puts a constitution in force. Your region and the hooks of this machine decide by it from then on.
+		Long: `apply puts a constitution in force. Your region and the hooks of this machine decide by it from then on.
 You sign the change with the key that approves calls. In a federation of several regions, the others must approve the
 change first: see "bizra federation propose". The command does not change whether the region registers unknown agents.
 
 If rules that are in force are not in the file, the command lists them and asks you first.`,
 		Example: `  bizra constitution lint policy.yaml
-  bizra constitution use policy.yaml`,
+  bizra constitution apply policy.yaml`,
 		RunE: opts.run,
 	}
 

@@ -58,7 +58,7 @@ every program on this machine can read the entries, and any node on it can join 
 		Example: `  bizra dev
   bizra dev --traffic                            # with example agents
   bizra dev --tree                               # a parent and two children
-  bizra dev --regions 1 --voters 1 --dir ./small`,
+  bizra dev --regions 1 --voters 1 --data-dir ./small`,
 		RunE: opts.run,
 	}
 
@@ -69,7 +69,7 @@ every program on this machine can read the entries, and any node on it can join 
 	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
 	restrict(cmd, "regions", &opts.regions, "it must be from 1 to 26", between(1, dev.RegionsMax))
 	addVotersFlag(cmd, &opts.voters, "number of voters of each region: 1, 3 or 5")
-	cmd.Flags().StringVar(&opts.dir, "dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
+	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
 	cmd.Flags().StringVar(&opts.http, "http", "",
 		"address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+
 			", or the next free port)")
@@ -101,7 +101,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	if cfg.Dir == "" {
 		user, err := os.UserHomeDir()
 		if err != nil {
-			return fmt.Errorf("%w: name a folder with --dir", err)
+			return fmt.Errorf("%w: name a folder with --data-dir", err)
 		}
 		cfg.Dir = filepath.Join(user, devDirInHome)
 	}
@@ -122,7 +122,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	defer func() {
-		if !isGiven(cmd, "log") {
+		if !isGiven(cmd, "log-level") {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
 		err = errors.Join(err, fed.Close())
@@ -190,7 +190,7 @@ func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Doc
 	}
 
 	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, " +
-		"name a new folder with --dir, or delete this one"
+		"name a new folder with --data-dir, or delete this one"
 	if has := len(doc.Regions); isGiven(cmd, "regions") && opts.regions != has {
 		return nil, usagef(differs, "regions", opts.regions, dir, has)
 	}
@@ -274,7 +274,7 @@ Paste this into another terminal. It takes a step in east, and verifies it with 
       --command 'go test ./...' --description 'Run the tests'
   bizra bundle --session %[5]s --root --out %[5]s.json
   bizra verify %[5]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
-  bizra child list --node %[3]s
+  bizra federation child list --node %[3]s
 
 The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
 `,

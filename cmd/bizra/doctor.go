@@ -44,7 +44,7 @@ because a server on this machine replaces the model. Your other hooks run too. I
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
 switch it on.
 
-With --config or --home, doctor checks a node on this machine: its configuration, disk, ports and certificate. If the
+With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If the
 node is running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE,
 it checks a node elsewhere.
 
@@ -58,13 +58,13 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
 
 	cmd.Flags().StringSliceVar(&opts.cli, "cli", nil, "check only these: "+agentcli.Names())
 	cmd.Flags().StringVar(&opts.config, "config", "", "check the node with this configuration file")
-	cmd.Flags().StringVar(&opts.home, "home", "", "check the node with this home")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the node with this home")
 	opts.addNodeFlag(cmd)
 	return cmd
 }
 
 func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
-	named := isGiven(cmd, "config") || isGiven(cmd, "home") || opts.node != nil
+	named := isGiven(cmd, "config") || isGiven(cmd, "data-dir") || opts.node != nil
 	namesAgents := len(folders) > 0 || isGiven(cmd, "cli")
 	// $BIZRA_NODE counts only if the command line does not ask about agent CLIs.
 	implied := len(opts.namedNodes()) > 0 && !namesAgents

@@ -14,13 +14,13 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]do
 	if len(folders) > 0 {
 		return nil, usagef("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
 	}
-	if opts.node == nil && (isGiven(cmd, "config") || isGiven(cmd, "home")) {
+	if opts.node == nil && (isGiven(cmd, "config") || isGiven(cmd, "data-dir")) {
 		given := daemonOptions(cmd)
 		if isGiven(cmd, "config") {
 			_ = given.Flags().Set("config", opts.config) // any text is valid
 		}
-		if isGiven(cmd, "home") {
-			_ = given.Flags().Set("home", opts.home)
+		if isGiven(cmd, "data-dir") {
+			_ = given.Flags().Set("data-dir", opts.home)
 		}
 		return doctor.Local(cmd.Context(), cmp.Or(opts.config, opts.home), given, os.Getenv(tokenVariable))
 	}

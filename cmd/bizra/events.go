@@ -25,16 +25,16 @@ type eventsOptions struct {
 func newEventsCommand() *cobra.Command {
 	opts := &eventsOptions{}
 	cmd := &cobra.Command{
-		Use:   "events",
+		Use:   "watch",
 		Short: "Show what happens in a region, live",
 		Args:  takes(),
-		Long: `events prints a line for each new entry and each certificate, for alarms about regions, and when the
+		Long: `watch prints a line for each new entry and each certificate, for alarms about regions, and when the
 node loses or regains contact with the other regions. With --json, it prints the events as the node sends them.
 
 It runs until you interrupt it. If the connection breaks, it connects again and continues with the next event. If the
 region was restored, it says so, and continues with the first entry that may have changed.`,
-		Example: `  bizra events
-  bizra events --from 0 --kind receipt --json`,
+		Example: `  bizra ledger watch
+  bizra ledger watch --from 0 --kind receipt --json`,
 		RunE: opts.run,
 	}
 

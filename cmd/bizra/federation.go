@@ -17,7 +17,8 @@ func newFederationCommand() *cobra.Command {
 	return group("federation", "Create, show and change federation documents, and invite members", "",
 		`  bizra federation new --name demo --regions eu --voters 3 --out demo
   bizra federation show demo/federation.json`,
-		newFederationNewCommand(), newFederationShowCommand(), newFederationAmendCommand(),
+		newFederationNewCommand(), newFederationShowCommand(),
+		newChildCommand(), newFederationAmendCommand(),
 		newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(),
 		newFederationStatusCommand(), newFederationInviteCommand())
 }

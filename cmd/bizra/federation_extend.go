@@ -70,7 +70,7 @@ func (opts *federationExtendOptions) run(cmd *cobra.Command, args []string) erro
 		summary.writeTo(w)
 		fmt.Fprintf(w,
 			"\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\n"+
-				"When it is in force, start each node:      bizra node --home %s\n",
+				"When it is in force, start each node:      bizra node --data-dir %s\n",
 			format.Shell(summary.Document), format.Shell(filepath.Join(opts.out, fed.Nodes()[0])))
 	})
 }

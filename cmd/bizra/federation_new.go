@@ -172,7 +172,7 @@ func writeStart(w io.Writer, fed *bootstrap.Federation, homes []string) {
 			p2p.PeerID(fed.Document.Regions[0].Voters[0].NodeKey))
 	}
 
-	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", format.Shell(homes[0]), join)
+	fmt.Fprintf(w, "Start a node:  bizra node --data-dir %s%s\n", format.Shell(homes[0]), join)
 	if join != "" {
 		fmt.Fprintf(w,
 			"and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n",

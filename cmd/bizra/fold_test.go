@@ -27,7 +27,7 @@ func TestLaidOut(t *testing.T) {
 		"backquotes": {
 			"If it is wrong, run `bizra hook mode` again\n", "If it is wrong, run\n`bizra hook mode` again\n",
 		},
-		"a command": {"Start it:  bizra node --home eu-1 --join x\n", "Start it:  bizra node --home eu-1 --join x\n"},
+		"a command": {"Start it:  bizra node --data-dir eu-1 --join x\n", "Start it:  bizra node --data-dir eu-1 --join x\n"},
 		"a crontab": {"@reboot /home/ada/.bizra/bin/bizra service\n", "@reboot /home/ada/.bizra/bin/bizra service\n"},
 		"a table": {
 			"NAME\tPUBLIC KEY\tTYPE\nada\t0123456789abcdef01234567\tPAT\nbob\t-\tSAT\n",

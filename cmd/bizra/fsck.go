@@ -20,16 +20,16 @@ type fsckOptions struct {
 func newFsckCommand() *cobra.Command {
 	opts := &fsckOptions{}
 	cmd := &cobra.Command{
-		Use:   "fsck --home DIR",
+		Use:   "fsck --data-dir DIR",
 		Short: "Check the disk of a stopped node: execute every entry again and compare",
 		Args:  takes(),
 		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the
 root, the state, every session and every seal with the disk. It changes nothing. Stop the node first.`,
-		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --mirror us",
+		Example: "  bizra fsck --data-dir demo/eu-1\n  bizra fsck --data-dir demo/eu-1 --mirror us",
 		RunE:    opts.run,
 	}
 
-	neededFlag(cmd, &opts.home, "home", "the node's home", "name the node's home")
+	neededFlag(cmd, &opts.home, "data-dir", "the node's home", "name the node's home")
 	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
 		"check the mirror of this other region's ledger instead of the node's own")
 	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")

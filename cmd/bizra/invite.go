@@ -125,8 +125,8 @@ func (opts *federationInviteOptions) createHome(
 	}
 
 	return showf(cmd, result,
-		"%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\n"+
-			"Make it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
+		"%s: a member of region %s until %s\n\nStart it:         bizra node --data-dir %s --join %s\n"+
+			"Make it a voter:  bizra region promote %s --node-key %v --operator-key %s\n",
 		opts.out, inv.Region, expires, format.Shell(opts.out), voterAddress(doc, inv.Region), name,
 		p2p.PeerID(inv.Node),
 		format.Shell(opts.operatorKey))

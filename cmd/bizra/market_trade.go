@@ -131,10 +131,10 @@ type marketReassessOptions struct {
 func newMarketReassessCommand() *cobra.Command {
 	opts := &marketReassessOptions{}
 	cmd := opts.onLicense(&cobra.Command{
-		Use:   "reassess LICENSE --key FILE",
+		Use:   "reprice LICENSE --key FILE",
 		Short: "Declare a new price for a license, or renew it at the old one",
-		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for " +
-			"another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder",
+		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # the same price for " +
+			"another day\n  bizra market reprice 7 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
 
 	addCreditsFlag(cmd, &opts.price, "price", "`credits` at which you would sell it (default: as before)")

@@ -40,7 +40,7 @@ that needs a person is answered at once with an id for "bizra approve". docs/gui
 	cmd.Flags().SetInterspersed(false)
 	cmd.Flags().StringVar(&opts.name, "name", "",
 		"the server's name in rules, declarations and the log (default: from the command or the URL)")
-	cmd.Flags().StringVar(&opts.home, "home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
 	cmd.Flags().StringVar(&opts.url, "url", "", "address of a server with Streamable HTTP")
 	cmd.Flags().StringArrayVar(&opts.header, "header", nil,
 		"'Name: value' for --url; bizra replaces ${VARIABLE}, which keeps a token out of ps")
@@ -88,7 +88,7 @@ func (opts *mcpOptions) run(cmd *cobra.Command, args []string) (err error) {
 	return errors.Join(err, closeErr)
 }
 
-// prepareMCP makes --home, if given, the home of this process. It returns the folder in which the client started it.
+// prepareMCP makes --data-dir, if given, the home of this process. It returns the folder in which the client started it.
 func prepareMCP(home string) (folder string, err error) {
 	folder, err = os.Getwd()
 	if err != nil || home == "" {

@@ -30,7 +30,7 @@ that name does the log leave out the words of memories.`,
 	}
 
 	cmd.Flags().StringVar(&opts.agent, "agent", "mcp", "kind of agent, whose key signs the memories")
-	cmd.Flags().StringVar(&opts.home, "home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
 	return cmd
 }
 

@@ -10,7 +10,7 @@ func newModelsCommand() *cobra.Command {
 is anybody else. It also finds a llama.cpp or Ollama that runs here. docs/guides/models.md is the guide.`,
 		`  bizra models
   bizra models add         # confirm a llama.cpp or Ollama that runs here
-  bizra models why fast    # where the name "fast" leads`, newModelsAddCommand(), newModelsWhyCommand())
+  bizra models explain fast    # where the name "fast" leads`, newModelsAddCommand(), newModelsWhyCommand())
 
 	cmd.RunE = withHome(runModels)
 	cmd.AddCommand(

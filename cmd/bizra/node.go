@@ -25,17 +25,17 @@ import (
 func newNodeCommand() *cobra.Command {
 	given := daemon.NewOptions()
 	cmd := &cobra.Command{
-		Use:   "node (--join MULTIADDR | --home DIR)",
+		Use:   "node (--join MULTIADDR | --data-dir DIR)",
 		Short: "Run a node, or join a network as a new one",
 		Args:  takes(),
 		Long: `node runs a node.
 
 With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports,
 fetches the federation document, and follows the ledger. "bizra dev" admits every node of its machine. Other
-federations need the line that "bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --home.
+federations need the line that "bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --data-dir.
 The same command resumes it. Without a token, it starts a second node if the first one runs.
 
-With --home, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node
+With --data-dir, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node
 listens, it prints:
 
   listening NAME MULTIADDR HTTP-URL
@@ -46,8 +46,8 @@ itself, it says why. "bizra status" shows when its region is ready.
 A region begins once all its voters have started. Start the first voter without --join, and the others with --join and
 the address of the first one. Later starts need no --join.`,
 		Example: `  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
-  bizra node --home demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
-  bizra node --home demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \
+  bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
+  bizra node --data-dir demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \
       --join /ip4/127.0.0.1/tcp/4421/p2p/12D3KooW…`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
 	}
@@ -122,7 +122,7 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
 			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
 		if url := member.HTTPAddress(); url != "" {
-			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n",
+			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra region nodes --node %[1]s\n\n",
 				format.Shell(url))
 		}
 		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
@@ -222,8 +222,8 @@ func finishLog(errOut io.Writer) {
 }
 
 func addLogFlag(cmd *cobra.Command, log *string, otherwise string) {
-	cmd.Flags().StringVar(log, "log", otherwise, "level of the log on standard error: debug, info, warn or error")
-	restrict(cmd, "log", log,
+	cmd.Flags().StringVar(log, "log-level", otherwise, "level of the log on standard error: debug, info, warn or error")
+	restrict(cmd, "log-level", log,
 		"it must be debug, info, warn or error", func(text string) bool {
 			return new(slog.Level).UnmarshalText([]byte(text)) == nil
 		})

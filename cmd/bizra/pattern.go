@@ -24,7 +24,7 @@ In a tree of federations, patterns also travel to the parent and to the children
 of children that report them.`,
 		`  bizra pattern list
   bizra pattern show 7564d2…
-  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
+  bizra pattern publish --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
       --entropy 0.1 --observations 40`,
 		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand())
 }
@@ -130,18 +130,18 @@ type patternsElevateOptions struct {
 func newPatternsElevateCommand() *cobra.Command {
 	opts := &patternsElevateOptions{}
 	cmd := &cobra.Command{
-		Use:   "elevate",
+		Use:   "publish",
 		Short: "Share a pattern: sign it and submit it",
 		Args:  takes(),
-		Long: `elevate signs a proof with the action pattern.elevate and submits it. Once it is an entry of the
+		Long: `publish signs a proof with the action pattern.elevate and submits it. Once it is an entry of the
 region's ledger, every node gets the pattern. If an agent shares another pattern with the same name, the new one
 replaces the old one.
 
 With --session, belief, entropy and observations come from the session, unless you give them.`,
-		Example: `  bizra pattern elevate --key agent.key --name retries-help \
+		Example: `  bizra pattern publish --key agent.key --name retries-help \
       --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
-  bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
+  bizra pattern publish --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
 		RunE: opts.run,
 	}
 

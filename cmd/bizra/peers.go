@@ -15,14 +15,14 @@ import (
 func newPeersCommand() *cobra.Command {
 	opts := &clientOptions{}
 	cmd := &cobra.Command{
-		Use:   "peers",
+		Use:   "nodes",
 		Short: "List the nodes that a node knows, with their state and score",
 		Args:  takes(),
-		Long: `peers lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect,
+		Long: `nodes lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect,
 left or unknown. A SCORE below 0 means that the peer misbehaved. The lines below the table give the reasons.
 
 "bizra node --join" and "bizra join" accept an ADDRESS as it is. Its last part is the peer ID.`,
-		Example: "  bizra peers\n  bizra peers --json",
+		Example: "  bizra region nodes\n  bizra region nodes --json",
 		RunE:    shows(opts, (*client.Client).Peers, printPeers),
 	}
 

@@ -21,10 +21,23 @@ import (
 )
 
 func newRegionCommand() *cobra.Command {
-	return group("region", "Recover a region that lost most of its disks, or that lied",
-		"These commands are for a whole region.",
-		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", newRegionRecoverCommand(),
-		newRegionReadmitCommand())
+	return group("region", "List the nodes of a region, change its voters, and recover it",
+		`"bizra invite voter" adds voters. If a voter lost its disk, never start it again with its old key: replace it
+with a new node.
+
+An operator signs each change. The region makes one change at a time, and the command waits until the change is
+complete.`,
+		`  bizra region nodes
+  bizra region remove eu-2
+  bizra region transfer-leader eu-3`,
+		newPeersCommand(),
+		newVoterAddCommand(),
+		newVoterRemoveCommand(),
+		newVoterReplaceCommand(),
+		newVoterTransferCommand(),
+		newRegionRecoverCommand(),
+		newRegionReadmitCommand(),
+	)
 }
 
 type regionRecoverOptions struct {
@@ -40,7 +53,7 @@ type regionRecoverOptions struct {
 func newRegionRecoverCommand() *cobra.Command {
 	opts := &regionRecoverOptions{}
 	cmd := &cobra.Command{
-		Use:   "recover --home DIR --operator-key FILE",
+		Use:   "recover --data-dir DIR --operator-key FILE",
 		Short: "Continue from one voter's disk after most disks were lost",
 		Args:  takes(),
 		Long: `recover makes the voter whose home is DIR the only voter of its region. Use it when most of the
@@ -51,7 +64,7 @@ Stop the node first. The command gets missing entries from other nodes of the re
 region would continue, and asks you. Entries that were only on the lost disks are gone. They may include acknowledged
 proofs. Repeat the revocations, erasures and changes of the federation document that were among them.
 
-Start the node afterward, and add voters ("bizra voter add").
+Start the node afterward, and add voters ("bizra region promote").
 
 The region needs new keys, because nobody knows what the lost voters signed. If the federation has no other region, it
 gets them at once. Otherwise the region accepts proofs, but signs nothing until the other regions readmit it: see
@@ -59,13 +72,13 @@ gets them at once. Otherwise the region accepts proofs, but signs nothing until 
 
 Run it on the voter with the longest ledger, and on one only. If it is interrupted, run it again.
 
-If no voter is left, use the home of a member, or one that "bizra restore" made from a backup.`,
-		Example: `  bizra region recover --home demo/eu-1 --operator-key operators/eu.key
-  bizra region recover --home demo/eu-1 --operator-key operators/eu.key --yes --json`,
+If no voter is left, use the home of a member, or one that "bizra ledger restore" made from a backup.`,
+		Example: `  bizra region recover --data-dir demo/eu-1 --operator-key operators/eu.key
+  bizra region recover --data-dir demo/eu-1 --operator-key operators/eu.key --yes --json`,
 		RunE: opts.run,
 	}
 
-	neededFlag(cmd, &opts.home, "home", "the home of the voter that still has its disk, or of a member if none has",
+	neededFlag(cmd, &opts.home, "data-dir", "the home of the voter that still has its disk, or of a member if none has",
 		"name the home of the voter that still has its disk")
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
 	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil,
@@ -92,7 +105,7 @@ type regionReadmitOptions struct {
 func newRegionReadmitCommand() *cobra.Command {
 	opts := &regionReadmitOptions{}
 	cmd := &cobra.Command{
-		Use:   "readmit --home DIR --node URL --out FILE",
+		Use:   "readmit --data-dir DIR --node URL --out FILE",
 		Short: "Write the document with which the other regions readmit this one",
 		Args:  takes(),
 		Long: `readmit writes the next version of the federation document, with new keys for the region of a voter
@@ -103,12 +116,12 @@ The new keys are in the voter's home. The document says which entries the region
 with their mirrors. An operator of another region proposes the document, and the others approve it.
 
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
-		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
+		Example: `  bizra region readmit --data-dir demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
   bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
 		RunE: opts.run,
 	}
 
-	neededFlag(cmd, &opts.home, "home", "the home of the voter whose ledger the region continues",
+	neededFlag(cmd, &opts.home, "data-dir", "the home of the voter whose ledger the region continues",
 		"name the home of the voter whose ledger the region continues")
 	opts.addNodeFlag(cmd)
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -142,7 +155,7 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if status.Region != voter.Identity.Region {
-		return usagef("--node is a node of region %s, and --home of region %s", status.Region, voter.Identity.Region)
+		return usagef("--node is a node of region %s, and --data-dir of region %s", status.Region, voter.Identity.Region)
 	}
 
 	keeps, err := offline.KeptEntries(status)
@@ -173,7 +186,7 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 // givenBack warns that a lost entry no longer takes away what it took.
 const givenBack = `WARNING: what the region took away after %s is valid again.
 Start the node where agents cannot reach it, and first repeat
-  - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra text erase"),
+  - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra ledger erase"),
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
 Approvals, join tokens and credits that were used since then can be used again.`
 
@@ -254,14 +267,14 @@ func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir strin
 	keys := ""
 	if report.Generation == 0 {
 		as = ""
-		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\n"+
+		keys = fmt.Sprintf("Get new keys:      bizra region readmit --data-dir %s --out readmit.json\n\n"+
 			"Until the other regions adopt that document, this one accepts proofs but signs nothing.\n",
 			format.Shell(dir))
 	}
 
 	return showf(cmd, report,
-		"region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\n"+
-			"Then add voters:   bizra voter add --help\n%s",
+		"region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --data-dir %s\n"+
+			"Then add voters:   bizra region promote --help\n%s",
 		report.Region, as, report.Entries, report.Survivor, format.Shell(dir), keys)
 }
 

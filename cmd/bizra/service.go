@@ -26,7 +26,7 @@ need this command only to find a fault.
 It runs the one voter of this machine's region, or, after "bizra join", connects to a node of the team's region. It
 answers the hooks on the Unix socket hook.sock in ~/.bizra, and submits the records that they leave in the outbox. It
 answers the HTTP interface on node.sock there, and "bizra log" on api.sock.`,
-		Example: `  bizra service --log debug
+		Example: `  bizra service --log-level debug
   curl --unix-socket ~/.bizra/node.sock http://bizra/readyz`,
 		RunE: opts.run,
 	}

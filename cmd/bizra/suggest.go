@@ -33,7 +33,7 @@ func guesses() map[string]string {
 			"and `bizra hook mode enforce` denies again",
 		"rules|policy":              "`bizra constitution` has the commands for the rules",
 		"health|info":               "`bizra status` shows the state, and `bizra doctor` looks for faults",
-		"nodes|members":             "`bizra peers` lists the nodes",
+		"nodes|members":             "`bizra region nodes` lists the nodes",
 		"demo|cluster":              "`bizra dev` starts a cluster on this machine",
 		"send|prove|proof":          "`bizra submit` signs and submits proofs",
 		"key|keys":                  "`bizra keygen` creates a key",

@@ -14,8 +14,8 @@ func newTextCommand() *cobra.Command {
 	return group("text", "Read and erase the texts of proofs",
 		`The ledger is permanent, so it contains only digests of what agents said. The region's voters keep the texts
 beside the ledger. An operator can erase them there, and every proof stays valid.`,
-		"  bizra text show 7564d2…\n  bizra text erase --session build-17 --operator-key operators/eu.key",
-		newTextShowCommand(), newTextEraseCommand())
+		"  bizra text show 7564d2…\n  bizra ledger erase --session build-17 --operator-key operators/eu.key",
+		newTextShowCommand())
 }
 
 // addTokenFlag adds --token, for commands that read what agents sent.
@@ -85,8 +85,8 @@ func newTextEraseCommand() *cobra.Command {
 or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
 soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
 of a node's home, are not erased.`,
-		Example: `  bizra text erase 9d61… --operator-key operators/eu.key
-  bizra text erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
+		Example: `  bizra ledger erase 9d61… --operator-key operators/eu.key
+  bizra ledger erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
 		RunE: opts.onNode(opts.run),
 	}
 

@@ -76,7 +76,7 @@ func TestEmptyTrustOptionsAreRefused(t *testing.T) {
 				continue
 			}
 
-			for _, other := range []string{"federation", "digest", "pin", "home", "out"} { // some are needed
+			for _, other := range []string{"federation", "digest", "pin", "data-dir", "out"} { // some are needed
 				if c.Flags().Lookup(other) != nil {
 					_ = c.Flags().Set(other, "x") // these are texts
 				}

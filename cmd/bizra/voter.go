@@ -12,19 +12,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-func newVoterCommand() *cobra.Command {
-	return group("voter", "Change the voters of a region, and its leader",
-		`If a voter lost its disk, never start it again with its old key: replace it with a new node. The new node
-first runs as a member ("bizra federation invite", "bizra node --join").
-
-An operator signs each change. The region makes one change at a time, and the command waits until the change is
-complete.`,
-		`  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key
-  bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key
-  bizra voter transfer eu-3 --operator-key operators/eu.key`,
-		newVoterAddCommand(), newVoterRemoveCommand(), newVoterReplaceCommand(), newVoterTransferCommand())
-}
-
 // voterOptions are shared by all changes of voters.
 type voterOptions struct {
 	clientOptions
@@ -75,10 +62,10 @@ func (opts *newVoterOptions) newVoter(name string) *operate.NewVoter {
 func newVoterAddCommand() *cobra.Command {
 	opts := &newVoterOptions{}
 	return opts.addNewVoterFlags(&cobra.Command{
-		Use:     "add NAME --node-key KEY --operator-key FILE",
+		Use:     "promote NAME --node-key KEY --operator-key FILE",
 		Short:   "Make a member a voter",
 		Args:    takes("a name for the voter"),
-		Example: "  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
+		Example: "  bizra region promote eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(args[0])},
 				"add "+args[0]+" as a voter", args[0]+" is a voter")
@@ -92,7 +79,7 @@ func newVoterRemoveCommand() *cobra.Command {
 		Use:     "remove VOTER --operator-key FILE",
 		Short:   "Remove a voter, for good",
 		Args:    takes("a voter"),
-		Example: "  bizra voter remove eu-2 --operator-key operators/eu.key",
+		Example: "  bizra region remove eu-2 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0],
 				"voter "+args[0]+" is removed")
@@ -112,7 +99,7 @@ func newVoterReplaceCommand() *cobra.Command {
 		Use:     "replace OLD --name NEW --node-key KEY --operator-key FILE",
 		Short:   "Replace a voter with a new node",
 		Args:    takes("the voter to replace"),
-		Example: "  bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
+		Example: "  bizra region replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE:    opts.run,
 	})
 
@@ -135,10 +122,10 @@ func (opts *voterReplaceOptions) run(cmd *cobra.Command, args []string) error {
 func newVoterTransferCommand() *cobra.Command {
 	opts := &voterOptions{}
 	return opts.addVoterFlags(&cobra.Command{
-		Use:     "transfer VOTER --operator-key FILE",
+		Use:     "transfer-leader VOTER --operator-key FILE",
 		Short:   "Make a voter the leader",
 		Args:    takes("a voter"),
-		Example: "  bizra voter transfer eu-3 --operator-key operators/eu.key",
+		Example: "  bizra region transfer-leader eu-3 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0],
 				args[0]+" leads")

@@ -172,7 +172,7 @@ func parseAddedMark(data []byte) (mark addedMark, err error) {
 
 func (r *Region) noStore(why string) error {
 	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: "+
-		"replace it with `bizra voter replace`",
+		"replace it with `bizra region replace`",
 		errNoStore, r.cfg.Home, why)
 }
 
@@ -300,7 +300,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 				r.cfg.Logger.Debug("a bootstrap voter does not answer yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
 				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. "+
-					"If its disk was lost, replace the voter with `bizra voter replace`",
+					"If its disk was lost, replace the voter with `bizra region replace`",
 					errPastBootstrap, id)
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })

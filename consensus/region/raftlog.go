@@ -66,7 +66,7 @@ func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err 
 		if p != nil || damaged {
 			log = nil
 			err = fmt.Errorf("%w: what is left of it in %s is damaged: "+
-				"replace this voter with `bizra voter replace` (%w)", errNoStore, dir, err)
+				"replace this voter with `bizra region replace` (%w)", errNoStore, dir, err)
 		}
 	}()
 
@@ -118,7 +118,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	if !made {
 		if term > 0 {
 			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: "+
-				"replace this voter with `bizra voter replace`", errNoStore, path)
+				"replace this voter with `bizra region replace`", errNoStore, path)
 		}
 		if err := makeWAL(d, dir, logger); err != nil {
 			return nil, err
@@ -133,7 +133,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
 		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: "+
-			"replace this voter with `bizra voter replace`",
+			"replace this voter with `bizra region replace`",
 			errNoStore, filepath.Join(dir, votesName))
 	}
 	if err != nil {

@@ -116,7 +116,7 @@ func (s *snapshots) finishSwap(id string) error {
 	}
 	if p == nil {
 		return errors.New("its pointer is missing: the home is damaged: restore it, " +
-			"or replace this voter (bizra voter replace)")
+			"or replace this voter (bizra region replace)")
 	}
 
 	waiting, err := exists(incoming)

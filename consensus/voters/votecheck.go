@@ -76,7 +76,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 		switch {
 		case a.Acknowledged > last:
 			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
-				"It has forgotten votes and must not vote again: replace it with `bizra voter replace`",
+				"It has forgotten votes and must not vote again: replace it with `bizra region replace`",
 				errOlderCopy, last, a.Acknowledged, c.Name(a.from))
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
@@ -95,7 +95,7 @@ func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
 	if s.Recoveries > c.Recoveries() {
 		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. "+
 			"To make it a voter again, create a new home for it and add it (`bizra federation invite`, "+
-			"`bizra voter add`, or `bizra voter replace`)",
+			"`bizra region promote`, or `bizra region replace`)",
 			errAbandoned)
 	}
 	return nil

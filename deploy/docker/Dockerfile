@@ -7,7 +7,7 @@ COPY dist-files/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # The only folder that a node writes to. The root file system can be read-only. A new volume takes its owner from here.
 COPY --chown=65532:65532 deploy/docker/home /var/lib/bizra
 VOLUME /var/lib/bizra
-ENV BIZRA_NODE_HOME=/var/lib/bizra TMPDIR=/var/lib/bizra PATH=/usr/bin
+ENV BIZRA_NODE_DATA_DIR=/var/lib/bizra TMPDIR=/var/lib/bizra PATH=/usr/bin
 USER 65532:65532
 EXPOSE 4420/tcp 4420/udp 8420/tcp
 # A node with TLS, tokens or another port needs BIZRA_NODE, SSL_CERT_FILE or BIZRA_TOKEN in the container's environment for this check.

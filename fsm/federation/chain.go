@@ -167,7 +167,7 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 		return fmt.Errorf("former_log_keys must have the log keys that the region had before; " +
 			"`bizra federation amend --new-keys` adds them")
 	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
-		return fmt.Errorf("the founding voters cannot be changed: `bizra voter` changes who votes, in the ledger")
+		return fmt.Errorf("the founding voters cannot be changed: `bizra region` changes who votes, in the ledger")
 	case len(next.Retired) < len(r.Retired) || !slices.Equal(next.Retired[:len(r.Retired)], r.Retired):
 		return fmt.Errorf(
 			"retired must begin with the keys that it had: a retired key never returns, so give that node a new home")

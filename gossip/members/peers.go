@@ -17,7 +17,7 @@ import (
 // PeersMax is the number of peers beyond which [Service.Peers] takes no more from digests.
 const PeersMax = 8192
 
-// Peer is what this node knows about another one. `bizra peers` shows it.
+// Peer is what this node knows about another one. `bizra region nodes` shows it.
 type Peer struct {
 	ID            string
 	Region        string

@@ -15,16 +15,17 @@ import (
 // reach the memories of every project.
 var allowed = map[string][]string{
 	// These only read.
-	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "peers": nil, "log": nil, "approvals": nil,
+	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "log": nil, "approvals": nil,
 	"check": nil, "doctor": nil,
-	"replay": nil, "events": nil, "bundle": nil, "verify": nil, "audit": nil, "config": {"", "check", "example"},
+	"replay": nil, "bundle": nil, "verify": nil, "config": {"", "check", "example"},
 	"hook":         {"", "status", "test", "flush"},
 	"constitution": {"", "default", "explain", "lint", "test"},
 	"federation":   {"", "show", "status"},
 	"market":       {"", "epochs", "holders", "licenses", "show"},
 	"agent":        {"", "list", "show"},
-	"child":        {"", "list"},
-	"models":       {"", "why"},
+	"ledger":       {"", "audit", "watch"},
+	"region":       {"", "nodes"},
+	"models":       {"", "explain"},
 	"pattern":      {"", "list", "show"},
 	"session":      {"", "history", "list", "show", "open", "step"},
 	// These, and the last two of session, work with keys and homes of their own. Developers of agents need them.
@@ -42,7 +43,8 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	// An option that names a key is enough to sign, because an SSH agent may have the key.
 	signs := anyHasPrefix(args, "--operator-key", "--approver-key")
 	exportsTexts := words[0] == "bundle" && anyHasPrefix(args, "--texts")
-	installs := (words[0] == "up" && len(args) == 2) || words == [2]string{"hook", "install"}
+	installs := (words[0] == "up" && len(args) == 2) || (words[0] == "hook" && words[1] == "install")
+	listsChildren := words == [3]string{"federation", "child", "list"}
 	isUnknown := mark.Has(words[0]) || (listed && mark.Has(words[1]))
 
 	switch {
@@ -52,7 +54,7 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 		sh.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. " +
 			"Use the tools remember, recall and forget. If you have none, ask the person to run `bizra up --memory`.")
-	case listed && (subs == nil || match.In(words[1], subs...)):
+	case listed && (subs == nil || match.In(words[1], subs...)), listsChildren:
 		sh.ReportAbout(effect.UnknownProgram(), args[0])
 	case installs, isUnknown:
 		// Installing repairs the guard, but perhaps with a program that the agent chose.
@@ -83,12 +85,12 @@ func isRenamedBizra(sh *shell.Shell, program string, args []string) bool {
 	}
 
 	changesHook := words[0] == "hook" && match.In(words[1], "mode", "export", "sign")
-	return changesHook || words == [2]string{"constitution", "use"}
+	return changesHook || (words[0] == "constitution" && words[1] == "apply")
 }
 
-// bizraCommand returns the command and sub-command among the arguments. Like bizra, it skips empty words, and takes
+// bizraCommand returns the command and its sub-commands among the arguments. Like bizra, it skips empty words, and takes
 // the word after an unknown option as the option's value.
-func bizraCommand(args []string) (words [2]string) {
+func bizraCommand(args []string) (words [3]string) {
 	n := 0
 	for i := 0; i < len(args) && n < len(words); i++ {
 		switch arg := args[i]; {

@@ -44,7 +44,7 @@ type Config struct {
 // Args returns the command line without the program.
 func (c Config) Args() []string {
 	args := []string{
-		"node", "--home", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
+		"node", "--data-dir", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
 	}
 	if c.HTTP != "" && !strings.HasPrefix(c.HTTP, "127.") {
 		args = append(args, "--insecure-http") // the address may be one of a test host

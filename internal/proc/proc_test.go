@@ -61,7 +61,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := "node --home home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0\nbye\n"
+	want := "node --data-dir home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0\nbye\n"
 	if got := n.Log(); got != want || n.ExitCode() != 0 {
 		t.Errorf("it logged %q, exit code %d", got, n.ExitCode())
 	}

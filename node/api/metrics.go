@@ -67,7 +67,7 @@ func newMetrics(registry prometheus.Registerer) (*metrics, error) {
 		cut: s.Counter("streams_cut_total",
 			"Event streams closed because the client was too slow or had disconnected."),
 		backup: instrument.New(nil, "bizra_backup", nil).Gauge("timestamp_seconds",
-			"When bizra backup last reported a backup that is up to date; 0: not since the start."),
+			"When bizra ledger backup last reported a backup that is up to date; 0: not since the start."),
 	}
 
 	// Each known series starts at zero, or rate() would miss its first event.

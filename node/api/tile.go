@@ -154,10 +154,10 @@ func (s *Server) entryBundle(r *http.Request, t tlog.Tile, cache string) (*reply
 	})
 }
 
-// backedUp records when `bizra backup` has last brought a backup up to date.
+// backedUp records when `bizra ledger backup` has last brought a backup up to date.
 func (s *Server) backedUp(r *http.Request, _ args) (*reply, error) {
 	if http.NewCrossOriginProtection().Check(r) != nil { // the request has no signature, and may need no token
-		return nil, failf(http.StatusForbidden, "A web site cannot report a backup: run `bizra backup`.")
+		return nil, failf(http.StatusForbidden, "A web site cannot report a backup: run `bizra ledger backup`.")
 	}
 	s.metrics.backup.SetToCurrentTime()
 	return jsonReply(struct{}{}, nil)

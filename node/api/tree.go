@@ -147,13 +147,13 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, nil, failf(http.StatusForbidden,
-			"No child %q is registered in region %s. An operator of that region registers it with `bizra child add`.",
+			"No child %q is registered in region %s. An operator of that region registers it with `bizra federation child add`.",
 			format.Clip(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err
 	case child.Removed:
 		return nil, nil, failf(http.StatusForbidden,
-			"An operator has removed the child %q. Register it under a new name with `bizra child add`, "+
+			"An operator has removed the child %q. Register it under a new name with `bizra federation child add`, "+
 				"and set --parent-name.",
 			name)
 	}

@@ -139,7 +139,7 @@ func (a *Amendment) retire(d *federation.Document) error {
 			}
 			if err != nil {
 				return usage.Errorf("--retire-node %q is not a bootstrap voter, a peer ID or a node key: "+
-					"`bizra peers` lists the peer IDs",
+					"`bizra region nodes` lists the peer IDs",
 					text)
 			}
 			if r, err = a.region(d); err != nil {

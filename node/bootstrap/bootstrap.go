@@ -38,7 +38,7 @@ const (
 
 // bootstrapText is the content of the file bootstrap, for people who find it.
 const bootstrapText = `This home may bootstrap its region, once. The node deletes this file before its first vote.
-Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra voter replace".
+Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra region replace".
 `
 
 // Shape describes the regions to create.

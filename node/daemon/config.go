@@ -37,7 +37,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	cfg.Home = o.home
 	if cfg.Home == "" && (len(o.join) == 0 || o.homeFrom != "") {
 		return cfg, usage.Errorf(
-			"--home is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
+			"--data-dir is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
 	}
 
 	cfg.Listen = o.listen
@@ -164,7 +164,7 @@ func (o *Options) checkLimits() error {
 	case o.requestRate < 0 || o.requestRate > requestRateMax:
 		return usage.Errorf("--request-rate %d: it must be from 0 to %d", o.requestRate, requestRateMax)
 	case new(slog.Level).UnmarshalText([]byte(o.log)) != nil:
-		return usage.Errorf("--log %q: it must be debug, info, warn or error", o.log)
+		return usage.Errorf("--log-level %q: it must be debug, info, warn or error", o.log)
 	}
 	return nil
 }

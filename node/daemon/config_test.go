@@ -18,7 +18,7 @@ func TestOptionsForOutsideServices(t *testing.T) {
 		"--otlp-logs http://logs:4318 --activity=false": "do not use --activity=false",
 	} {
 		o := NewOptions()
-		if err := o.Flags().Parse(append(strings.Fields(line), "--home", t.TempDir())); err != nil {
+		if err := o.Flags().Parse(append(strings.Fields(line), "--data-dir", t.TempDir())); err != nil {
 			t.Fatal(err)
 		}
 

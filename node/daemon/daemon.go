@@ -182,7 +182,7 @@ func (d *Daemon) memberDefaults(cfg *node.Config) {
 	if !d.started.flags.Changed("http") {
 		cfg.HTTP = "127.0.0.1:0"
 	}
-	if !d.started.flags.Changed("log") {
+	if !d.started.flags.Changed("log-level") {
 		d.level.Set(slog.LevelWarn)
 	}
 }

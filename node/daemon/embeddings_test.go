@@ -20,7 +20,7 @@ func TestEmbeddingOptions(t *testing.T) {
 		"--embeddings-model m": false,
 	} {
 		o := NewOptions()
-		if err := o.Flags().Parse(append(strings.Fields(line), "--home", t.TempDir(), "--embeddings-key", key)); err != nil {
+		if err := o.Flags().Parse(append(strings.Fields(line), "--data-dir", t.TempDir(), "--embeddings-key", key)); err != nil {
 			t.Fatal(err)
 		}
 		if cfg, err := o.Config(); (err == nil) != valid || valid && cfg.Embeddings.Key != "sesame" {

@@ -73,8 +73,8 @@ func NewOptions() *Options {
 	flags.SortFlags = false
 	flags.StringVar(&opts.file, "config", "",
 		"configuration file; the command line and the environment override it (\"bizra config example\")")
-	flags.StringVar(&opts.home, "home", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
-	flags.StringVar(&opts.homeFrom, "home-from", "",
+	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
+	flags.StringVar(&opts.homeFrom, "data-dir-from", "",
 		"folder to copy into the home if the home is empty, such as a mounted secret")
 	flags.StringArrayVar(&opts.listen, "listen", nil,
 		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: "+
@@ -139,7 +139,7 @@ func NewOptions() *Options {
 		"name under which the parent has registered this federation (default: the federation's name)")
 	flags.DurationVar(&opts.anchorInterval, "anchor-interval", anchor.IntervalDefault,
 		"time between anchors in the parent while the ledger grows")
-	flags.StringVar(&opts.log, "log", "info", "level of the log on standard error: debug, info, warn or error")
+	flags.StringVar(&opts.log, "log-level", "info", "level of the log on standard error: debug, info, warn or error")
 
 	// These are for tests and unusual disks.
 	flags.Uint64Var(&opts.snapshotEntries, "snapshot-entries", 0, "Raft log entries between snapshots (default: 8192)")

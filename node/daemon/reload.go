@@ -43,7 +43,7 @@ func (d *Daemon) apply() error {
 
 	d.valid = now
 	d.level.Set(now.logLevel())
-	applied := []string{"log", "reader"}
+	applied := []string{"log-level", "reader"}
 	if d.control != nil {
 		applied = append(applied, "tokens", "oidc-role")
 	}

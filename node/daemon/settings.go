@@ -232,7 +232,7 @@ func (s setting) check() error {
 // Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing home, and then sets it
 // to ".".
 func (o *Options) Check() error {
-	home := setting{name: "home", values: []string{"."}}
+	home := setting{name: "data-dir", values: []string{"."}}
 	if err := home.put(o.flags); err != nil {
 		return err
 	}
@@ -278,7 +278,7 @@ func Example() string {
 	var b strings.Builder
 	b.WriteString("# Configuration of `bizra node --config FILE`. " +
 		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra config check FILE` checks it. " +
-		"SIGHUP reads `log`, `reader`, `oidc-role` and the file of `tokens` again; " +
+		"SIGHUP reads `log-level`, `reader`, `oidc-role` and the file of `tokens` again; " +
 		"for other changes, restart the node.\n")
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
 		if !isSetting(f) {
@@ -290,8 +290,8 @@ func Example() string {
 		if f.Value.Type() == "string" && value == "" {
 			value = `""`
 		}
-		if f.Name == "home" {
-			fmt.Fprintf(&b, "\n# %s\nhome: /var/lib/bizra\n", about)
+		if f.Name == "data-dir" {
+			fmt.Fprintf(&b, "\n# %s\ndata-dir: /var/lib/bizra\n", about)
 			return
 		}
 		fmt.Fprintf(&b, "\n# %s\n#%s: %s\n", about, f.Name, value)

@@ -70,8 +70,8 @@ func TestSettle(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.yaml")
 	given := NewOptions()
 	t.Setenv("BIZRA_NODE_MIN_FREE", "2")
-	t.Setenv("BIZRA_NODE_LOG", "warn")
-	if err := errors.Join(os.WriteFile(path, []byte("home: h\nmin-free: 3\nlog: error\n"), 0o600), given.Flags().Parse([]string{"--config", path, "--log", "debug"})); err != nil {
+	t.Setenv("BIZRA_NODE_LOG_LEVEL", "warn")
+	if err := errors.Join(os.WriteFile(path, []byte("data-dir: h\nmin-free: 3\nlog-level: error\n"), 0o600), given.Flags().Parse([]string{"--config", path, "--log-level", "debug"})); err != nil {
 		t.Fatal(err)
 	}
 	if o, err := given.Settle(); err != nil || o.home != "h" || o.minFree != 2 || o.log != "debug" {

@@ -80,7 +80,7 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 	doc, err := userfile.ReadDocument(path)
 	if err == nil && (doc.Name != name || doc.Regions[0].Market == nil) {
 		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: "+
-			"run its nodes with `bizra node`, or name a new folder with --dir",
+			"run its nodes with `bizra node`, or name a new folder with --data-dir",
 			dir)
 	}
 	return doc, err
@@ -111,7 +111,7 @@ type Federation struct {
 func Start(ctx context.Context, cfg Config) (*Federation, error) {
 	if used, _ := home.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
 		return nil, fmt.Errorf(
-			"`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --dir",
+			"`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --data-dir",
 			cfg.Dir)
 	}
 	plan, err := readPorts(filepath.Join(cfg.Dir, filePorts), cfg.HTTP)

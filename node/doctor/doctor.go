@@ -361,7 +361,7 @@ func (c *checker) voters(s *client.Status) {
 		which = "one of its 2 voters"
 	}
 	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
-		"Add voters until it has three: `bizra voter add --help`.")
+		"Add voters until it has three: `bizra region promote --help`.")
 }
 
 func problemState(p page.Problem) string {

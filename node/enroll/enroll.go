@@ -61,7 +61,7 @@ func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
 		}
 	}
 
-	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --home",
+	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --data-dir",
 		homesMax, root)
 }
 
@@ -169,7 +169,7 @@ func (a *applicant) try(ctx context.Context) error {
 	a.asked = true
 	doc := joined.Document
 	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(doc, own) {
-		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --home",
+		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --data-dir",
 			a.home.Dir)
 	}
 
@@ -206,7 +206,7 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
 	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
 		return fmt.Errorf("%s belongs to another federation than the node at that address: "+
-			"name a new home with --home, or delete this one",
+			"name a new home with --data-dir, or delete this one",
 			a.home.Dir)
 	}
 	return nil

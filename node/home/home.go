@@ -226,7 +226,7 @@ func (h *Home) checkNotEmptied() error {
 		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
 			return fmt.Errorf("open home: %s is empty, probably after a power failure: "+
-				"restore it from a copy of this home, or replace a voter with `bizra voter replace`",
+				"restore it from a copy of this home, or replace a voter with `bizra region replace`",
 				h.Path(name))
 		}
 	}
@@ -402,7 +402,7 @@ func WithAdvice(home string, err error) error {
 		},
 		{
 			syscall.EIO,
-			"the disk has a fault: check the kernel's log, and replace the voter with `bizra voter replace` if " +
+			"the disk has a fault: check the kernel's log, and replace the voter with `bizra region replace` if " +
 				"files are lost",
 		},
 		{

@@ -110,7 +110,7 @@ func (s *regionView) ownProblems() (list []Problem) {
 	if why := s.Attestation.Unsigned; why != "" {
 		add(today, s.Node+" cannot sign for region "+s.Region,
 			"Records are kept, but other regions attest them late while this node leads: "+why+".",
-			"Make the key available, or let another voter lead: bizra voter transfer.")
+			"Make the key available, or let another voter lead: bizra region transfer-leader.")
 	}
 	if p := s.Parent; p != nil && p.Error != "" {
 		add(today, "Region "+s.Region+" cannot anchor in its parent",
@@ -154,7 +154,7 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
 		client.ExpiresInvitation: "Run `bizra federation invite`, and start the node again with the options that it " +
-			"prints, and --home.",
+			"prints, and --data-dir.",
 	}
 	for _, e := range s.Expiries {
 		at, err := time.Parse(time.RFC3339, e.At)

@@ -33,7 +33,7 @@ func (rp *Reporter) NotReady() string {
 		if err := rp.checkInvitation(); err != nil {
 			return "the region refuses this member: " + err.Error() +
 				". Ask an operator to run `bizra federation invite`, and start the node again with the options that " +
-				"it prints, and --home " + rp.Home.Dir
+				"it prints, and --data-dir " + rp.Home.Dir
 		}
 
 		// A member cannot learn of the document that has ended its membership.

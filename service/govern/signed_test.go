@@ -189,7 +189,7 @@ func TestVariableDoesNotReplaceSignedSettings(t *testing.T) {
 	other := newHome(t)
 	succeed(t, other.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
 	t.Setenv(userhome.Env, other.Dir)
-	if !denies(t, homeAt("")) { // a hook without --home
+	if !denies(t, homeAt("")) { // a hook without --data-dir
 		t.Error("the variable chooses a home that only observes")
 	}
 }

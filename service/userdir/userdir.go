@@ -27,7 +27,7 @@ type Dir string
 const (
 	Programs    = "bin"
 	Region      = "region"     // home of the only voter of this machine's region
-	Nodes       = "nodes"      // homes of nodes that were started without --home
+	Nodes       = "nodes"      // homes of nodes that were started without --data-dir
 	NodeSocket  = "node.sock"  // HTTP API of the region that gets the records
 	APISocket   = "api.sock"   // what only the service knows; see package localapi
 	IndexLock   = "index.lock" // see package calllog

@@ -42,7 +42,7 @@ func (c *Contents) Err() error {
 	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra backup --all` while the region runs",
+	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra ledger backup --all` while the region runs",
 		audit.ErrNotValid, c)
 }
 

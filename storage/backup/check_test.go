@@ -26,7 +26,7 @@ func (r *rig) doWith(action string, members map[string]any, signer client.Sender
 	r.do(action, data, signer)
 }
 
-// check does what `bizra audit` does with a backup.
+// check does what `bizra ledger audit` does with a backup.
 func (r *rig) check() (*backup.Contents, error) {
 	if _, err := audit.Run(r.t.Context(), audit.Config{Source: r.dir, Store: store.NewMemory(), Document: r.node.Document}); err != nil {
 		return nil, err

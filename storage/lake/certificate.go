@@ -97,7 +97,7 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 	}
 	return fmt.Errorf("%w: the %d entries of %s do not begin with the table's %d. "+
 		"If the region was restored or created again, as `bizra dev` is in a new folder, export to a new lake. "+
-		"Otherwise keep this one as evidence, and run `bizra audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
+		"Otherwise keep this one as evidence, and run `bizra ledger audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
 }
 
 // A chain follows the federation documents of a ledger. An operator or a quorum must have signed each next one, so

@@ -34,7 +34,7 @@ const (
 
 // ErrNoVoter is the error of a read on a node that has no texts.
 var ErrNoVoter = errors.New(
-	"only voters keep memories, and this node is not one: ask a voter; `bizra peers` lists them")
+	"only voters keep memories, and this node is not one: ask a voter; `bizra region nodes` lists them")
 
 // Ledger is a node's state.
 type Ledger interface {

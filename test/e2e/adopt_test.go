@@ -86,7 +86,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		if got, err := os.ReadFile(filepath.Join(n.Home, "federation.json")); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has another document in its home: %v", n.Name, err)
 		}
-		r.MustBizra("fsck", "--home", n.Home)
+		r.MustBizra("fsck", "--data-dir", n.Home)
 	}
 }
 

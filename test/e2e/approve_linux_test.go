@@ -327,17 +327,17 @@ func TestUseConstitution(t *testing.T) {
 	}
 
 	write("version: 3\n" + own)
-	if _, stderr, code := u.run("constitution", "use", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
+	if _, stderr, code := u.run("constitution", "apply", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
 		t.Errorf("without the built-in rules and a terminal: exit %d, want 2 and how to keep them: %s", code, stderr)
 	}
-	if screen, code := u.terminal([][2]string{{"Go on without these rules? [y/N]", ""}}, "constitution", "use", rules); code != 0 || !u.passes(push) {
+	if screen, code := u.terminal([][2]string{{"Go on without these rules? [y/N]", ""}}, "constitution", "apply", rules); code != 0 || !u.passes(push) {
 		t.Errorf("without the built-in rules: exit %d, want that nothing changes unless the user agrees; the screen:\n%s",
 			code, screen)
 	}
 
 	write("version: 3\nextends: default\n" + own)
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "use", rules); code != 0 || !strings.Contains(screen, "keeps its setting limits.open_registration: true") {
-		t.Fatalf("bizra constitution use: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
+	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", rules); code != 0 || !strings.Contains(screen, "keeps its setting limits.open_registration: true") {
+		t.Fatalf("bizra constitution apply: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
 			code, screen)
 	}
 	if answer := u.event("PreToolUse", "c1", push); !strings.Contains(answer, "Let a person push.") {
@@ -346,7 +346,7 @@ func TestUseConstitution(t *testing.T) {
 	if answer := u.event("PreToolUse", "c2", "rm -rf /"); !strings.Contains(answer, "home-or-system") {
 		t.Errorf("under the new constitution, rm -rf / is answered %s, want a denial by the built-in rule", answer)
 	}
-	if _, stderr, code := u.run("constitution", "use", rules); code != 0 || !strings.Contains(stderr, "is in force already") {
+	if _, stderr, code := u.run("constitution", "apply", rules); code != 0 || !strings.Contains(stderr, "is in force already") {
 		t.Errorf("again: exit %d, %s", code, stderr)
 	}
 }

@@ -39,7 +39,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 	dir, trusted := filepath.Join(r.Dir, "backup"), filepath.Join(r.Dir, "trusted.json")
 	copyFile(t, filepath.Join(r.Voters[0].Home, "federation.json"), trusted)
 	back := func(of *Node, flags ...string) string {
-		return r.MustBizra(append([]string{"backup", "--node", of.Ready.HTTP, "--out", dir}, flags...)...)
+		return r.MustBizra(append([]string{"ledger", "backup", "--node", of.Ready.HTTP, "--out", dir}, flags...)...)
 	}
 	reach(t, &record, 100)
 	back(r.Voters[0], "--federation", trusted)
@@ -58,7 +58,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 		}
 	}
 	home := filepath.Join(r.Dir, "a-4")
-	said := r.MustBizra("restore", dir, "--home", home, "--operator-key", r.Operator, "--federation", trusted)
+	said := r.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", r.Operator, "--federation", trusted)
 	if !strings.Contains(said, "What the region recorded after that is not in the backup") {
 		t.Errorf("restore said %q", said)
 	}
@@ -83,7 +83,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 
 	// The first generation's backup can be continued, because the region lost nothing that is in it.
 	back(survivor)
-	r.MustBizra("audit", "--backup", dir, "--federation", now)
+	r.MustBizra("ledger", "audit", "--backup", dir, "--federation", now)
 	checkDisks(t, r, voters, append(before, after.Acked()...))
 }
 
@@ -119,21 +119,21 @@ func TestMemberIsRestored(t *testing.T) {
 	}
 
 	dir, home := filepath.Join(r.Dir, "backup"), filepath.Join(r.Dir, "reader")
-	r.MustBizra("backup", "--node", r.Voters[0].Ready.HTTP, "--out", dir)
+	r.MustBizra("ledger", "backup", "--node", r.Voters[0].Ready.HTTP, "--out", dir)
 	for i := range 20 {
 		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("after-", i)))
 	}
 
-	r.MustBizra("restore", dir, "--home", home, "--operator-key", r.Operator)
-	if _, said, code := r.Bizra("restore", dir, "--home", home); code != 1 || !strings.Contains(said, "has a ledger already") {
+	r.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", r.Operator)
+	if _, said, code := r.Bizra("ledger", "restore", dir, "--data-dir", home); code != 1 || !strings.Contains(said, "has a ledger already") {
 		t.Errorf("a second restore ended with %d: %q", code, said)
 	}
-	if _, said, code := r.Bizra("restore", dir, "--home", r.Voters[2].Home); code != 1 {
+	if _, said, code := r.Bizra("ledger", "restore", dir, "--data-dir", r.Voters[2].Home); code != 1 {
 		t.Errorf("a restore into a voter's home ended with %d: %q", code, said)
 	}
 
 	reader := r.Add(home)
-	if _, said, code := r.Bizra("region", "recover", "--home", home, "--operator-key", r.Operator, "--yes", "--join", r.Voters[0].Ready.Address, "--join", r.Voters[1].Ready.Address); code != 1 || !strings.Contains(said, "nothing is lost") {
+	if _, said, code := r.Bizra("region", "recover", "--data-dir", home, "--operator-key", r.Operator, "--yes", "--join", r.Voters[0].Ready.Address, "--join", r.Voters[1].Ready.Address); code != 1 || !strings.Contains(said, "nothing is lost") {
 		t.Errorf("recover ended with %d although the region runs: %q", code, said)
 	}
 

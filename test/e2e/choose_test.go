@@ -52,8 +52,8 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	agent.Known.PolicyHash = a.policyHash(policy)
 	awaitFinality(t, agent, workload.OpenStep("a", "after"), Patience, nil)
 	backup := filepath.Join(a.Dir, "backup") // it needs every document that an entry names, including the region's report
-	a.MustBizra("backup", "--node", a.Voters[0].Ready.HTTP, "--out", backup, "--federation", a.Document)
-	a.MustBizra("audit", "--backup", backup, "--federation", a.Document)
+	a.MustBizra("ledger", "backup", "--node", a.Voters[0].Ready.HTTP, "--out", backup, "--federation", a.Document)
+	a.MustBizra("ledger", "audit", "--backup", backup, "--federation", a.Document)
 	bundle := filepath.Join(a.Dir, "bundle.json")
 	a.MustBizra("bundle", record.Acked()[0].Receipt.Digest, "--node", a.Voters[0].Ready.HTTP, "--out", bundle)
 	for _, document := range []string{second, a.Document} { // the regions' signatures connect the first document to the second

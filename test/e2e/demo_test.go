@@ -296,8 +296,8 @@ func (d *demo) continueWithout() {
 
 func (d *demo) readmit() {
 	first, second, next := d.d.Voters[0], d.d.Voters[1], d.path("readmit.json")
-	d.d.MustBizra("voter", "remove", "d-3", "--operator-key", d.d.Operator, "--node", first.Ready.HTTP) // its disk was stolen
-	d.d.MustBizra("region", "readmit", "--home", first.Home, "--node", first.Ready.HTTP, "--out", next)
+	d.d.MustBizra("region", "remove", "d-3", "--operator-key", d.d.Operator, "--node", first.Ready.HTTP) // its disk was stolen
+	d.d.MustBizra("region", "readmit", "--data-dir", first.Home, "--node", first.Ready.HTTP, "--out", next)
 	Run(d.t, "", "cp", filepath.Join(first.Home, "region-log-2.key"), filepath.Join(first.Home, "region-cosign-2.key"), second.Home)
 	began := time.Now()
 	approve(d.t, d.a, next, operatorOf(d.a), operatorOf(d.b), operatorOf(d.c))
@@ -331,7 +331,7 @@ func (d *demo) checkDisks() {
 		v.Stop()
 	}
 
-	if out := d.b.MustBizra("fsck", "--json", "--home", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
+	if out := d.b.MustBizra("fsck", "--json", "--data-dir", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
 		d.t.Errorf("the mirror in region b is %s, want root %s", out, ledger.Root)
 	}
 	tell("   The %d entries of region a were executed again from each voter's disk, and from the mirror in region b, with one result.", ledger.Size)

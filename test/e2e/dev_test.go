@@ -52,7 +52,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	}
 
 	session := func(options string, meanwhile func()) (listening []string) {
-		dev := start(`bizra dev --dir ~/"my dev" `+shape+" "+options, "…Ctrl-C stops the ….")
+		dev := start(`bizra dev --data-dir ~/"my dev" `+shape+" "+options, "…Ctrl-C stops the ….")
 		defer func() {
 			if err := dev.stop(); err != nil {
 				t.Error(err)
@@ -89,7 +89,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 		})
 	}
 
-	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --dir ~/"my dev"`, "already runs") })
+	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --data-dir ~/"my dev"`, "already runs") })
 	second := session("--traffic", func() {
 		prints("bizra log", "example-trainer")
 		prints("bizra market licenses", "globex")

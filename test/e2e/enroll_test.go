@@ -79,7 +79,7 @@ func (p *pasted) member() (c *client.Client, s *client.Status) {
 func TestJoinDev(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	dev := paste(t, dir, "dev", "--regions", "2", "--voters", "1", "--http", "127.0.0.1:0", "--dir", filepath.Join(t.TempDir(), "dev"))
+	dev := paste(t, dir, "dev", "--regions", "2", "--voters", "1", "--http", "127.0.0.1:0", "--data-dir", filepath.Join(t.TempDir(), "dev"))
 	join := []string{"node", "--join", dev.await(`(/ip4/127\.0\.0\.1/tcp/\d+/p2p/\w+)\s`)}
 	first := paste(t, dir, join...)
 	_, one := first.member()
@@ -118,7 +118,7 @@ func TestJoinWithAToken(t *testing.T) {
 		"needs the digest":         line[: len(line)-2 : len(line)-2],
 	} {
 		home := filepath.Join(dir, "refused")
-		_, errOut, code := r.Bizra(append(args, "--home", home)...)
+		_, errOut, code := r.Bizra(append(args, "--data-dir", home)...)
 		if code == 0 || !strings.Contains(errOut, says) || strings.Contains(errOut, "federation new") || exists(home) {
 			t.Errorf("bizra %v: exit code %d, a home is left: %t, %s; want %q", args, code, exists(home), errOut, says)
 		}

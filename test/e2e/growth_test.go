@@ -52,7 +52,7 @@ const (
 func BenchmarkGrowth(b *testing.B) {
 	proofs, voters := environment(b, "BIZRA_OPERATIONS", growthProofs), environment(b, "BIZRA_VOTERS", 1)
 	for b.Loop() {
-		flags := []string{"--log", "warn", "--open-entries"}
+		flags := []string{"--log-level", "warn", "--open-entries"}
 		if proofs < growthSnapshots {
 			flags = append(flags, "--snapshot-entries", fmt.Sprint(growthSnapshotEntries))
 		}
@@ -350,8 +350,8 @@ func (g *growth) copies() {
 		return time.Since(began).Round(time.Second / 10)
 	}
 
-	copied := run("backup", "--node", g.r.Leader().Ready.HTTP, "--out", dir)
-	restored := run("restore", dir, "--home", home, "--operator-key", g.r.Operator)
+	copied := run("ledger", "backup", "--node", g.r.Leader().Ready.HTTP, "--out", dir)
+	restored := run("ledger", "restore", dir, "--data-dir", home, "--operator-key", g.r.Operator)
 	g.b.Logf("a backup of %d MiB was made in %v, and a member of %d MiB restored from it in %v",
 		sizeOf(g.b, dir, ".")>>20, copied, sizeOf(g.b, home, ".")>>20, restored)
 }

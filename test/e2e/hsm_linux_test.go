@@ -62,7 +62,7 @@ func TestKeysInAToken(t *testing.T) {
 	r.MustBizra("federation", "propose", next, "--operator-key", r.Operator, "--node", node)
 	certified("keys-in-a-token")
 	to := r.Others(r.Leader())[0].Name
-	t.Log(r.MustBizra("voter", "transfer", to, "--operator-key", ada, "--node", node))
+	t.Log(r.MustBizra("region", "transfer-leader", to, "--operator-key", ada, "--node", node))
 	certified("transferred")
 
 	// The keys cannot be sent to a new voter, so it waits until somebody copies the public key files.
@@ -76,7 +76,7 @@ func TestKeysInAToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	address, _, _ := strings.Cut(fresh.Ready.Address, "/p2p/") // so that the leader need not wait for the address
-	_, says, code := r.Bizra("voter", "add", "a-4", "--node-key", s.PeerID, "--address", address, "--operator-key", ada, "--node", r.Leader().Ready.HTTP, "--timeout", "10s")
+	_, says, code := r.Bizra("region", "promote", "a-4", "--node-key", s.PeerID, "--address", address, "--operator-key", ada, "--node", r.Leader().Ready.HTTP, "--timeout", "10s")
 	if code == 0 || !strings.Contains(says, "copy the public key files") {
 		t.Fatalf("a voter without the region's keys is added: exit %d\n%s", code, says)
 	}
@@ -87,7 +87,7 @@ func TestKeysInAToken(t *testing.T) {
 		s, err := r.Voters[0].Status(t.Context())
 		return err == nil && slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool { return v.Name == "a-4" && v.Suffrage == client.RoleVoter })
 	})
-	t.Log(r.MustBizra("voter", "transfer", "a-4", "--operator-key", ada, "--node", node))
+	t.Log(r.MustBizra("region", "transfer-leader", "a-4", "--operator-key", ada, "--node", node))
 	certified("added")
 
 	token.stopAgent()

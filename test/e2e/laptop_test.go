@@ -139,7 +139,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	// The removed voter keeps running. The laptop must leave it by itself.
 	second := join(t, r, first, "a-2")
 	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
-	r.MustBizra("voter", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
+	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
 	Await(t, "wait until the laptop uses the new voter", func(ctx context.Context) error {
 		s, err := u.client().Status(ctx)
 		if err == nil && (s.PeerID != id || len(s.Voters) != 1 || !s.Ready) {
@@ -150,7 +150,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	first.Kill()
 	backup := filepath.Join(r.Dir, "backup")
 	Await(t, "wait for a complete backup", func(context.Context) error {
-		if out, said, code := r.Bizra("backup", "--node", second.Ready.HTTP, "--out", backup); code != 0 || strings.Contains(out+said, "not in the backup") {
+		if out, said, code := r.Bizra("ledger", "backup", "--node", second.Ready.HTTP, "--out", backup); code != 0 || strings.Contains(out+said, "not in the backup") {
 			return errors.New(out + said)
 		}
 		return nil
@@ -191,7 +191,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	second.Kill()
 	u.call("c4", "make lint")
 	home := filepath.Join(r.Dir, "a-3")
-	r.MustBizra("restore", backup, "--home", home, "--operator-key", r.Operator)
+	r.MustBizra("ledger", "restore", backup, "--data-dir", home, "--operator-key", r.Operator)
 	restored := r.Add(home)
 	recovery{t, r, restored, []string{"--yes", "--backup", backup}}.done()
 	rejoin(restored, 2)
@@ -245,7 +245,7 @@ func TestMemberFollowsItsRegion(t *testing.T) {
 	member.Stop()
 	second := join(t, r, first, "a-2")
 	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
-	r.MustBizra("voter", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
+	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
 	Await(t, "wait until the new voter is the only one", func(ctx context.Context) error {
 		s, err := second.Status(ctx)
 		if err == nil && (s.Role == client.RoleMember || len(s.Voters) != 1 || !s.Ready) {

@@ -63,7 +63,7 @@ func TestMember(t *testing.T) {
 		t.Error(err)
 	}
 	m.Stop()
-	r.MustBizra("fsck", "--home", m.Home)
+	r.MustBizra("fsck", "--data-dir", m.Home)
 }
 
 // linearizable reads a proof through the member that was acknowledged a moment ago.

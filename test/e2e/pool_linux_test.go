@@ -200,7 +200,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call,
 	}
 
 	digest, _ := texts[0].Digest()
-	r.MustBizra("text", "erase", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
+	r.MustBizra("ledger", "erase", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 	Await(t, "wait until the receipt is erased", func(ctx context.Context) error {
 		if left, _ := region.Texts(ctx, call.AnswerDigest, ""); len(left) > 0 {
 			return fmt.Errorf("the region has %v", left)

@@ -67,7 +67,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	r.MustBizra("verify", bundle, "--federation", old)
 	now := filepath.Join(survivor.Home, "federation.json")
 	checkGeneration(t, r, survivor, now, record.Acked()[3], record.Acked()[record.Len()-1])
-	r.MustBizra("audit", "--node", survivor.Ready.HTTP, "--federation", now, "--dir", filepath.Join(r.Dir, "audit"))
+	r.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", now, "--data-dir", filepath.Join(r.Dir, "audit"))
 	checkDisks(t, r, voters, record.Acked())
 
 	// Recover again, this time from a voter that was added.
@@ -100,7 +100,7 @@ type recovery struct {
 }
 
 func (c recovery) run() (out, said string, code int) {
-	return c.r.Bizra(append([]string{"region", "recover", "--home", c.voter.Home, "--operator-key", c.r.Operator}, c.flags...)...)
+	return c.r.Bizra(append([]string{"region", "recover", "--data-dir", c.voter.Home, "--operator-key", c.r.Operator}, c.flags...)...)
 }
 
 func (c recovery) refused(why string) {
@@ -136,7 +136,7 @@ func addVoter(t *testing.T, r *Region, to *Node, name string) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.MustBizra("voter", "add", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", to.Ready.HTTP)
+	r.MustBizra("region", "promote", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", to.Ready.HTTP)
 	return n
 }
 
@@ -217,7 +217,7 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	agent := c.Agent("planner", &record, c.Voters...)
 	awaitFinality(t, agent, workload.OpenStep("c", "before"), Patience, nil)
 	dir, home := filepath.Join(c.Dir, "backup"), filepath.Join(c.Dir, "c-2")
-	c.MustBizra("backup", "--node", c.Voters[0].Ready.HTTP, "--out", dir, "--federation", c.Document)
+	c.MustBizra("ledger", "backup", "--node", c.Voters[0].Ready.HTTP, "--out", dir, "--federation", c.Document)
 	before := record.Acked()
 	mustAck(t, agent, workload.OpenStep("c", "not-in-the-backup"))
 
@@ -226,7 +226,7 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	if err := os.RemoveAll(c.Voters[0].Home); err != nil {
 		t.Fatal(err)
 	}
-	c.MustBizra("restore", dir, "--home", home, "--operator-key", c.Operator, "--federation", c.Document)
+	c.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", c.Operator, "--federation", c.Document)
 	survivor := c.Add(home)
 	recovery{t, c, survivor, []string{"--yes", "--backup", dir}}.done()
 	survivor.Start("--join", a.Voters[0].Ready.Address)
@@ -238,12 +238,12 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	began = time.Now()
 	next := filepath.Join(c.Dir, "readmit.json")
 	address, _, _ := strings.Cut(survivor.Ready.Address, "/p2p/")
-	c.MustBizra("region", "readmit", "--home", home, "--node", survivor.Ready.HTTP, "--out", next, "--address", address)
+	c.MustBizra("region", "readmit", "--data-dir", home, "--node", survivor.Ready.HTTP, "--out", next, "--address", address)
 	agree(t, c, next, operatorOf(a), operatorOf(b))
 	awaitVersion(t, survivor, 2)
 	awaitFinality(t, agent, workload.OpenStep("c", "readmitted"), Patience, nil)
 	awaitFinality(t, a.Agent("buyer", &workload.Record{}, a.Voters...), workload.OpenStep("a", "with-c"), Patience, nil)
 	recovered(t, "The other regions readmit it, and it continues its ledger", time.Since(began))
 	checkGeneration(t, c, survivor, next, before[0], record.Acked()[record.Len()-1])
-	c.MustBizra("audit", "--node", survivor.Ready.HTTP, "--federation", next, "--dir", filepath.Join(c.Dir, "audit"))
+	c.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", next, "--data-dir", filepath.Join(c.Dir, "audit"))
 }

@@ -67,7 +67,7 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 	checkVoters(t, voters, record.Acked())
 	// The replaced voter may not vote any more, even with all of its keys.
 	wipe(t, lost)
-	refusedToStart(t, lost, "voter replace")
+	refusedToStart(t, lost, "region replace")
 	checkDisks(t, r, voters, record.Acked())
 }
 
@@ -95,8 +95,8 @@ func refusedToStart(t *testing.T, n *Node, why string) {
 
 	said := n.Log()[from:]
 	last := said[strings.LastIndex(strings.TrimRight(said, "\n"), "\n")+1:]
-	if !strings.Contains(last, why) || !strings.Contains(last, "bizra voter replace") {
-		t.Errorf("%s ended with %q; it should say %q and name bizra voter replace", n.Name, last, why)
+	if !strings.Contains(last, why) || !strings.Contains(last, "bizra region replace") {
+		t.Errorf("%s ended with %q; it should say %q and name bizra region replace", n.Name, last, why)
 	}
 }
 
@@ -113,7 +113,7 @@ func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 		t.Fatalf("before it is made a voter: %+v, %v", s, err)
 	}
 
-	t.Log(r.MustBizra("voter", "replace", lost.Name, "--name", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP))
+	t.Log(r.MustBizra("region", "replace", lost.Name, "--name", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP))
 	fresh.AwaitReady()
 	if s, err = r.Voters[0].Status(t.Context()); err != nil {
 		t.Fatal(err)

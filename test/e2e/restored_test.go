@@ -114,8 +114,8 @@ func TestReadersLearnOfARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		r.MustBizra("backup", "--node", node.Ready.HTTP, "--out", filepath.Join(r.Dir, name)) // waits for the certificate
-		r.MustBizra("audit", "--node", address)
+		r.MustBizra("ledger", "backup", "--node", node.Ready.HTTP, "--out", filepath.Join(r.Dir, name)) // waits for the certificate
+		r.MustBizra("ledger", "audit", "--node", address)
 		status, err := node.Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -144,16 +144,16 @@ func TestReadersLearnOfARestore(t *testing.T) {
 	for _, name := range []string{"a-4", "a-5"} {
 		node.Kill()
 		node = r.Add(filepath.Join(r.Dir, name))
-		r.MustBizra("restore", dir, "--home", node.Home, "--operator-key", r.Operator)
-		r.MustBizra("region", "recover", "--home", node.Home, "--backup", dir, "--operator-key", r.Operator, "--yes")
+		r.MustBizra("ledger", "restore", dir, "--data-dir", node.Home, "--operator-key", r.Operator)
+		r.MustBizra("region", "recover", "--data-dir", node.Home, "--backup", dir, "--operator-key", r.Operator, "--yes")
 		node.Start()
 		node.AwaitReady()
 		serve(node)
 		grow("of-"+name, 260)
 
-		said := r.MustBizra("events", "--node", address, "--from", fmt.Sprint(last), "--generation", held.Generation, "--limit", "1")
+		said := r.MustBizra("ledger", "watch", "--node", address, "--from", fmt.Sprint(last), "--generation", held.Generation, "--limit", "1")
 		if want := fmt.Sprintf("continues at entry %d ", kept); !strings.Contains(said, want) {
-			t.Errorf("%s: bizra events printed %q, want %q", name, said, want)
+			t.Errorf("%s: bizra ledger watch printed %q, want %q", name, said, want)
 		}
 		for held.Kind != client.EventRestored && err == nil { // the stream may still have receipts of the lost ledger
 			held, err, _ = next()

@@ -50,7 +50,7 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	was, node := a.Voters[0], a.Add(home)
 	node.Start("--join", was.Ready.Address)
 	node.AwaitReady()
-	a.MustBizra("voter", "replace", was.Name, "--name", "a-2", "--node-key", member.NodeKey, "--operator-key", fresh, "--node", was.Ready.HTTP)
+	a.MustBizra("region", "replace", was.Name, "--name", "a-2", "--node-key", member.NodeKey, "--operator-key", fresh, "--node", was.Ready.HTTP)
 	agent = a.Agent("planner-2", &record, node)
 	awaitFinality(t, agent, workload.OpenStep("a", "after"), Patience, nil)
 	was.Kill()
@@ -58,9 +58,9 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	recovered(t, "A region gets new keys of every kind", time.Since(began))
 
 	backup := filepath.Join(a.Dir, "backup")
-	a.MustBizra("backup", "--node", node.Ready.HTTP, "--out", backup, "--federation", a.Document)
-	a.MustBizra("audit", "--backup", backup, "--federation", a.Document)
-	a.MustBizra("audit", "--backup", backup, "--federation", second)
+	a.MustBizra("ledger", "backup", "--node", node.Ready.HTTP, "--out", backup, "--federation", a.Document)
+	a.MustBizra("ledger", "audit", "--backup", backup, "--federation", a.Document)
+	a.MustBizra("ledger", "audit", "--backup", backup, "--federation", second)
 	bundle := filepath.Join(a.Dir, "bundle.json")
 	a.MustBizra("bundle", record.Acked()[0].Receipt.Digest, "--node", node.Ready.HTTP, "--out", bundle)
 	for _, document := range []string{a.Document, second} {

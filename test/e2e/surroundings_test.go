@@ -36,7 +36,7 @@ func TestALogThatNobodyReads(t *testing.T) {
 			t.Parallel()
 			r := Bootstrap(t, Options{
 				Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`),
-				Flags:  []string{"--log", "debug"},
+				Flags:  []string{"--log-level", "debug"},
 			})
 			var record workload.Record
 			agent := r.Agent("agent", &record, r.Voters...)

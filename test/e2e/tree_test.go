@@ -23,7 +23,7 @@ func TestTree(t *testing.T) {
 	us := child[0]
 	above := parent[0].Voters[0]
 
-	out := eu.MustBizra("child", "add", us.Document, "--name", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
+	out := eu.MustBizra("federation", "child", "add", us.Document, "--name", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
 	for _, r := range child {
 		r.flags = append(strings.Fields(regexp.MustCompile(`(?m)^ +--parent .*`).FindString(out)), "--anchor-interval", "1s")
 	}
@@ -68,8 +68,8 @@ func TestTree(t *testing.T) {
 			before, after)
 	}
 
-	eu.MustBizra("child", "remove", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
-	if out := eu.MustBizra("child", "list", "--node", above.Ready.HTTP); !regexp.MustCompile(`shop-1 +shop +1, .* removed`).MatchString(out) {
+	eu.MustBizra("federation", "child", "remove", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
+	if out := eu.MustBizra("federation", "child", "list", "--node", above.Ready.HTTP); !regexp.MustCompile(`shop-1 +shop +1, .* removed`).MatchString(out) {
 		t.Errorf("after the removal, the children are\n%s", out)
 	}
 	open("alone", client.FinalityAttested)

@@ -148,7 +148,7 @@ def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
     """Yields a region in which each example agent has ended a session. The agents go on working."""
     folder, (port,) = tmp_path_factory.mktemp("dev"), free_ports(1)
     region = Region(f"http://127.0.0.1:{port}", folder / "dev/federation.json")
-    command = f"bizra dev --traffic --regions 1 --voters 1 --dir dev --http 127.0.0.1:{port}".split()
+    command = f"bizra dev --traffic --regions 1 --voters 1 --data-dir dev --http 127.0.0.1:{port}".split()
     with server(folder, command, region.url + "/checkpoint"):
 
         def worked() -> bool:

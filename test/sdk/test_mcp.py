@@ -105,7 +105,7 @@ def test_another_home(url: str, tmp_path: Path) -> None:
             return text(await c.call_tool("run_sql", {"sql": "SELECT 1"}))
 
     assert "bizra up" in asyncio.run(run())
-    assert asyncio.run(run("--home", str(Path.home() / ".bizra"))) == "ran SELECT 1"
+    assert asyncio.run(run("--data-dir", str(Path.home() / ".bizra"))) == "ran SELECT 1"
 
 
 def compare(server: list[Any], harmless: tuple[str, dict[str, Any]], harmful: tuple[str, dict[str, Any]] | None) -> None:

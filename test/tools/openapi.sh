@@ -14,7 +14,7 @@ if [ "$("$venv/bin/st" --version 2>/dev/null)" != "st, version $version" ]; then
 fi
 
 work=$(mktemp -d)
-bin/bizra dev --regions 1 --voters 1 --dir "$work/dev" --http 127.0.0.1:0 >"$work/node" &
+bin/bizra dev --regions 1 --voters 1 --data-dir "$work/dev" --http 127.0.0.1:0 >"$work/node" &
 node=$!
 trap 'kill $node 2>/dev/null; wait $node || true; rm -rf "$work"' EXIT
 until grep -q '^listening ' "$work/node"; do

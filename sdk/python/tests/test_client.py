@@ -42,7 +42,7 @@ def serving(*args: Any) -> Iterator[str]:
 def federation(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path]]:
     """The URL of a region that another one attests, and their document."""
     folder = tmp_path_factory.mktemp("dev")
-    with serving("dev", "--regions", "2", "--voters", "1", "--dir", folder) as url:
+    with serving("dev", "--regions", "2", "--voters", "1", "--data-dir", folder) as url:
         yield url, folder / "federation.json"
 
 
@@ -122,7 +122,7 @@ def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
 
 def test_only_the_signer_gets_a_bundle(tmp_path: Path) -> None:
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--open-registration", "--out", tmp_path)
-    with serving("node", "--home", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url:
+    with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url:
         with Client(Key(), url) as signer:
             receipt = signer.open()
             assert verify(signer.bundle(receipt), tmp_path / "federation.json").accepted
@@ -194,7 +194,7 @@ def test_no_command_is_signed_without_the_guard(client: Client, monkeypatch: pyt
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
-    with serving("node", "--home", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url, Client(key, url) as c:
+    with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url, Client(key, url) as c:
         with pytest.raises(ProofDenied, match="not registered"):
             c.open()
 

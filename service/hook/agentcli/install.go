@@ -158,7 +158,7 @@ func (h Hook) command(c *CLI, event string) string {
 
 	run := program + " --cli " + c.Name
 	if h.Home != "" {
-		run += " --home " + format.Quoted(h.Home)
+		run += " --data-dir " + format.Quoted(h.Home)
 	}
 	if kindOf(event) != BeforeTool {
 		return run + " || exit 1"

@@ -12,7 +12,7 @@ import (
 )
 
 // MCPClient is a client that has no hook, with the MCP servers in the user's settings. `bizra mcp` governs a server
-// that is *wrapped*: its command is `bizra mcp --name SERVER --home DIR -- COMMAND…`.
+// that is *wrapped*: its command is `bizra mcp --name SERVER --data-dir DIR -- COMMAND…`.
 type MCPClient struct {
 	Title     string   `json:"client"`
 	File      string   `json:"file"`
@@ -127,7 +127,7 @@ func (c *MCPClient) readServers(program, home string) error {
 			c.Left = append(c.Left, name+" (move the arguments from its command to args)")
 		default:
 			c.Unwrapped = append(c.Unwrapped, name)
-			c.planWrap(command, args, program, `"mcp", "--name", `+encode(name)+`, "--home", `+encode(home)+`, "--", `)
+			c.planWrap(command, args, program, `"mcp", "--name", `+encode(name)+`, "--data-dir", `+encode(home)+`, "--", `)
 		}
 	}
 

@@ -60,7 +60,7 @@ func TestWrapAndUnwrap(t *testing.T) {
 		}
 
 		err := json.Unmarshal([]byte(plainJSON(c.text)), &got)
-		want := append([]string{"mcp", "--name", "db", "--home", mcpHome, "--", "npx"}, args...)
+		want := append([]string{"mcp", "--name", "db", "--data-dir", mcpHome, "--", "npx"}, args...)
 		if db := got.Servers["db"]; err != nil || db.Command != mcpProgram || !slices.Equal(db.Args, want) {
 			t.Errorf("%s became %s (%v), want the arguments %q", before, c.text, err, want)
 		}

@@ -32,7 +32,7 @@ func openCodePlugin(_ *CLI, h Hook, path string) ([]Change, error) {
 
 	args := `["--cli", "opencode"]`
 	if h.Home != "" {
-		args = `["--cli", "opencode", "--home", ` + strconv.Quote(h.Home) + "]"
+		args = `["--cli", "opencode", "--data-dir", ` + strconv.Quote(h.Home) + "]"
 	}
 
 	blanks := strings.NewReplacer("PROGRAM", program, "ARGS", args, "MISSING", strconv.Quote(missingText))

@@ -47,10 +47,10 @@ func Flags(program string, args []string, errOut io.Writer) (cli, home string, e
 	f := flag.NewFlagSet(program, flag.ContinueOnError)
 	f.SetOutput(errOut)
 	f.StringVar(&cli, "cli", "", "the agent CLI that runs the hook, such as claude")
-	f.StringVar(&home, "home", "", "the folder with keys, outbox and log (default: $"+userhome.Env+", or ~/.bizra)")
+	f.StringVar(&home, "data-dir", "", "the folder with keys, outbox and log (default: $"+userhome.Env+", or ~/.bizra)")
 	f.Usage = func() {
 		// The CLI needs only the exit code.
-		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--home DIR] < EVENT\n", program)
+		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--data-dir DIR] < EVENT\n", program)
 	}
 	err = f.Parse(args)
 	if err == nil && f.NArg() > 0 {

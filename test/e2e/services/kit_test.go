@@ -72,7 +72,7 @@ func (r *region) run(args ...string) string {
 // start starts a voter, and waits until it listens.
 func (r *region) start(i int, http string, options ...string) (url string) {
 	r.t.Helper()
-	args := append([]string{"node", "--home", filepath.Join(r.dir, "demo", fmt.Sprintf("eu-%d", i+1)), "--listen", "/ip4/127.0.0.1/tcp/0", "--http", http, "--log", "warn"}, options...)
+	args := append([]string{"node", "--data-dir", filepath.Join(r.dir, "demo", fmt.Sprintf("eu-%d", i+1)), "--listen", "/ip4/127.0.0.1/tcp/0", "--http", http, "--log-level", "warn"}, options...)
 	if r.first != "" {
 		args = append(args, "--join", r.first)
 	}

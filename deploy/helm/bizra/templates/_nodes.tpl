@@ -59,8 +59,8 @@ spec:
           args:
             - node
             - --config=/etc/bizra/node.yaml
-            - --home=/var/lib/bizra
-            - --home-from=/etc/bizra/home
+            - --data-dir=/var/lib/bizra
+            - --data-dir-from=/etc/bizra/home
             - --announce=/dns4/$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.cluster.local/tcp/4420
             - --announce=/dns4/$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.cluster.local/udp/4420/quic-v1
           env:
