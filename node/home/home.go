@@ -39,6 +39,7 @@ const (
 	FileInvitation   = "invitation.json"    // of a member
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FilePeers        = "peers.json"         // address book
+	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
 	FolderFollow     = "follow"             // a member's state

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/socketpath"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -171,7 +172,9 @@ func (c Config) endpoint(node string) endpoint {
 		e.base = socketBase
 		t.Proxy = nil
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "unix", u.Path)
+			return socketpath.With(u.Path, func(short string) (net.Conn, error) {
+				return dialer.DialContext(ctx, "unix", short)
+			})
 		}
 	} else if c.HTTPClient != nil {
 		e.http = *c.HTTPClient
