@@ -18,11 +18,11 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/outbox"
 	laptopsettings "github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -158,7 +158,7 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	defer cancel()
 
 	finder.Go(func() { voters.Run(ctx, func([]byte) error { return nil }, w.cfg.Logger) })
-	link := &http.Client{Transport: team.NewLink(h, f.region, voters)}
+	link := &http.Client{Transport: login.NewLink(h, f.region, voters)}
 	connect := func(cfg client.Config) (*client.Client, error) {
 		cfg.URLs = []string{"http://" + f.region}
 		cfg.HTTPClient = link

@@ -181,6 +181,7 @@ func addCommandGroups(root *cobra.Command) {
 	add("network", "Start or join a network:",
 		newDevCommand(),
 		newNodeCommand(),
+		newLoginCommand(),
 		newStatusCommand(),
 	)
 	add("records", "Submit and check proofs:",

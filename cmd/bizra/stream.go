@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/team"
 )
 
 // streamKey returns the key for a connection to a multiaddr: the one in --connection-key, else the signer's, else a
@@ -49,5 +49,5 @@ func (opts *submissionOptions) dialStream(
 		OnPause:    sayOnce(cmd),
 	}
 
-	return team.Dial(cmd.Context(), key, programVersion(), multiaddrs, cfg)
+	return login.Dial(cmd.Context(), key, programVersion(), multiaddrs, cfg)
 }

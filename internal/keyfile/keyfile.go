@@ -47,7 +47,7 @@ func Create(path string, passphrase []byte) (*pci.PrivateKey, error) {
 
 	seed := key.Seed()
 	private := ed25519.NewKeyFromSeed(seed[:])
-	block, err := ssh.MarshalPrivateKeyWithPassphrase(private, "bizra approver", passphrase)
+	block, err := ssh.MarshalPrivateKeyWithPassphrase(private, "bizra", passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("encrypt the key: %w", err)
 	}

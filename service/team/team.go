@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -192,7 +193,7 @@ func (t *Team) finder(h host.Host, state []byte) *discover.Finder {
 
 // Ask reads the federation document from a node.
 func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*Team, error) {
-	h, err := NewHost(nil, version)
+	h, err := login.NewHost(nil, version)
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +225,7 @@ func (t *Team) Meet(ctx context.Context, address string, state []byte, version s
 		return nil, err
 	}
 
-	h, err := NewHost(nil, version)
+	h, err := login.NewHost(nil, version)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,91 @@
+package login
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// Target says which region to connect to, and as whom.
+type Target struct {
+	Key       *pci.PrivateKey      // the libp2p identity
+	Document  *federation.Document // trusted
+	Region    string
+	Addresses []string           // multiaddrs with which to begin, besides those in the document
+	Voters    []byte             // what Save got last; may be nil
+	Save      func([]byte) error // stores what is known about the voters; may be nil
+	Version   string             // of the program
+	Log       *slog.Logger       // may be nil
+}
+
+// nodes returns the target's addresses, then those of the document's voters.
+func (t Target) nodes() ([]peer.AddrInfo, error) {
+	addresses := slices.Clone(t.Addresses)
+	if region, ok := t.Document.Region(t.Region); ok {
+		for _, voter := range region.Voters {
+			for _, address := range voter.Addresses {
+				addresses = append(addresses, address+"/p2p/"+p2p.PeerID(voter.NodeKey).String())
+			}
+		}
+	}
+	return p2p.ParseAddresses("", addresses)
+}
+
+// Connection is a [Link] with its own host and finder.
+type Connection struct {
+	*Link
+
+	host    host.Host
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// Connect returns a connection to the voters of a region. It dials only when there is a request. The caller must close
+// it.
+func Connect(to Target) (*Connection, error) {
+	nodes, err := to.nodes()
+	if err != nil {
+		return nil, err
+	}
+	h, err := NewHost(to.Key, to.Version)
+	if err != nil {
+		return nil, err
+	}
+
+	if to.Save == nil {
+		to.Save = func([]byte) error { return nil }
+	}
+	log := cmp.Or(to.Log, slog.New(slog.DiscardHandler))
+
+	voters := discover.NewFinder(h, to.Document, to.Region, nodes, to.Voters)
+	ctx, stop := context.WithCancel(context.Background())
+	conn := &Connection{Link: NewLink(h, to.Region, voters), host: h, stop: stop}
+	conn.running.Go(func() { voters.Run(ctx, to.Save, log) })
+	return conn, nil
+}
+
+// Client returns a client that uses the connection. It sets the URLs and the HTTP client of cfg.
+func (c *Connection) Client(cfg client.Config) (*client.Client, error) {
+	cfg.URLs = []string{"http://" + c.region}
+	cfg.HTTPClient = &http.Client{Transport: c}
+	return client.New(cfg)
+}
+
+// Close saves what the connection has learned, and ends its requests.
+func (c *Connection) Close() error {
+	c.stop()
+	c.running.Wait()
+	return c.host.Close()
+}

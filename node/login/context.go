@@ -1,0 +1,189 @@
+package login
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+)
+
+// The files of a context.
+const (
+	fileRecord      = "context.json"
+	fileLoginKey    = "login.key"
+	fileOperatorKey = "operator.key"
+	fileDocument    = "federation.json"
+	fileVoters      = "voters.json"
+)
+
+const recordVersion = 1
+
+const roleOperator = "operator"
+
+// Record says what a context is a login to. It has no secrets.
+type Record struct {
+	Version         int      `json:"version"`
+	Federation      string   `json:"federation"`
+	Region          string   `json:"region"`
+	Role            string   `json:"role"`
+	Holder          string   `json:"holder,omitempty"`            // its name in `bizra access list`
+	Addresses       []string `json:"addresses,omitempty"`         // multiaddrs with which to begin
+	OperatorKeyFile string   `json:"operator_key_file,omitempty"` // if the key is outside the context
+	Origin          string   `json:"origin"`                      // hash of the invitation
+	Pending         bool     `json:"pending,omitempty"`           // the region has not admitted it yet
+}
+
+// Context is one login to one region.
+type Context struct {
+	Record
+
+	Name string
+
+	store    Store
+	dir      string
+	isNew    bool       // this process has made its keys
+	operator pci.Signer // once it is open
+}
+
+// Path returns the path of a file in the context's private folder.
+func (c *Context) Path(file string) string { return filepath.Join(c.dir, file) }
+
+// IsNew reports whether [Store.Begin] has just made the context. Otherwise a region may know its keys already.
+func (c *Context) IsNew() bool { return c.isNew }
+
+// Remove deletes the context. See [Store.Remove].
+func (c *Context) Remove() error { return c.store.Remove(c.Name) }
+
+func (c *Context) load() error {
+	text, err := os.ReadFile(c.Path(fileRecord))
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &c.Record); err != nil {
+		return err
+	}
+	if c.Version != recordVersion {
+		return fmt.Errorf("it has version %d, but this program knows version %d", c.Version, recordVersion)
+	}
+	return nil
+}
+
+func (c *Context) save() error {
+	text, err := json.MarshalIndent(c.Record, "", "  ")
+	if err != nil {
+		return err
+	}
+	return c.write(fileRecord, append(text, '\n'))
+}
+
+func (c *Context) write(file string, content []byte) error {
+	if err := durable.Swap(c.Path(file), content, fileMode, true); err != nil {
+		return fmt.Errorf("save context %s: %w", c.Name, err)
+	}
+	return nil
+}
+
+func (c *Context) checkFinished() error {
+	if c.Pending {
+		return fmt.Errorf("the login to %s is not finished: run `bizra login` again with the same line", c.Name)
+	}
+	return nil
+}
+
+// Admission is what a login learns when its region admits it.
+type Admission struct {
+	Holder    string               // its name in the ledger
+	Document  *federation.Document // which the caller has verified
+	Addresses []string             // multiaddrs of voters
+	Voters    []byte               // the state of a finder; may be nil
+}
+
+// Finish completes a context, and makes it the current one. It may be repeated.
+func (c *Context) Finish(admitted Admission) error {
+	if err := c.write(fileDocument, admitted.Document.Canonical()); err != nil {
+		return err
+	}
+	if err := c.write(fileVoters, admitted.Voters); err != nil {
+		return err
+	}
+
+	// The record comes last, so that a context is pending until it has all its files.
+	c.Holder = admitted.Holder
+	c.Addresses = admitted.Addresses
+	c.Pending = false
+	if err := c.save(); err != nil {
+		return err
+	}
+	return c.store.Use(c.Name)
+}
+
+// LoginKey returns the key with which the context connects.
+func (c *Context) LoginKey() (*pci.PrivateKey, error) { return pci.LoadKey(c.Path(fileLoginKey)) }
+
+// OperatorKeyPath returns the file of an operator's key.
+func (c *Context) OperatorKeyPath() string { return cmp.Or(c.OperatorKeyFile, c.Path(fileOperatorKey)) }
+
+// OperatorKey opens the key that signs an operator's actions. It asks for the passphrase at most once, and not at all
+// if the SSH agent has the key. It fails if the context has another role.
+func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
+	if c.Role != roleOperator {
+		return nil, fmt.Errorf("only an operator can do this, but you are logged in to %s as %s: "+
+			"ask an operator, or choose another login with --context", c.Name, c.Role)
+	}
+	if c.operator != nil {
+		return c.operator, nil
+	}
+
+	key, err := keyfile.Open(c.OperatorKeyPath()+".pub", ask)
+	inAgent := err == nil && keyfile.Check(key) == nil
+	if !inAgent {
+		if key, err = keyfile.Open(c.OperatorKeyPath(), ask); err != nil {
+			return nil, fmt.Errorf("open the operator key of %s: %w", c.Name, err)
+		}
+	}
+
+	c.operator = key
+	return key, nil
+}
+
+// Document returns the newest federation document that the context has verified. It needs no network.
+func (c *Context) Document() (*federation.Document, error) {
+	if err := c.checkFinished(); err != nil {
+		return nil, err
+	}
+
+	text, err := os.ReadFile(c.Path(fileDocument))
+	if err != nil {
+		return nil, fmt.Errorf("read the document of context %s: %w", c.Name, err)
+	}
+	return federation.Parse(text)
+}
+
+// Connect returns a connection to the context's region. version is that of the program.
+func (c *Context) Connect(version string) (*Connection, error) {
+	document, err := c.Document()
+	if err != nil {
+		return nil, err
+	}
+	key, err := c.LoginKey()
+	if err != nil {
+		return nil, err
+	}
+
+	voters, _ := os.ReadFile(c.Path(fileVoters)) // without it, the finder begins with the addresses
+	return Connect(Target{
+		Key:       key,
+		Document:  document,
+		Region:    c.Region,
+		Addresses: c.Addresses,
+		Voters:    voters,
+		Save:      func(state []byte) error { return c.write(fileVoters, state) },
+		Version:   version,
+	})
+}
