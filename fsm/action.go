@@ -47,7 +47,7 @@ type parsedAction struct {
 	work     work // of session.transition; memory.store has only effects and an approval
 	register Agent
 	revoke   string // agent_id
-	grant    grant
+	grant    approvalGrant
 	voter    voterChange
 	adopt    adoption
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none

@@ -25,8 +25,8 @@ const (
 	StandingApprovalsMax = 64
 )
 
-// grant is payload.data of approval.grant. That of approval.end has only the agent and the call.
-type grant struct {
+// approvalGrant is payload.data of approval.grant. That of approval.end has only the agent and the call.
+type approvalGrant struct {
 	agent    string
 	rule     string // name of the rule, for a standing approval
 	approval approval

@@ -55,6 +55,9 @@ const (
 	stateHolder   = "market/holder/"  // ‖ owner
 	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
+	stateGrant     = "access/grant/" // ‖ public key, or hash of a token
+	stateGrantName = "access/name/"  // ‖ name: key of the newest grant with it
+
 	stateMemory     = "memory/"      // ‖ id, in hexadecimal
 	stateMemoryText = "memory-text/" // ‖ digest of a text ‖ agent_id: id of the memory, until it is forgotten
 
@@ -98,6 +101,7 @@ type head struct {
 	// TimestampWindowMillis is the longest timestamp_window_ms that was ever in force.
 	TimestampWindowMillis int64
 	SelfRegistered        usage // quota that all self-registered agents share
+	AccessVersion         int64 // see [View.AccessVersion]
 }
 
 // Agent is the registry's record of an agent.
@@ -107,10 +111,26 @@ type Agent struct {
 	PublicKey        [32]byte
 	Type             string // PAT or SAT
 	Owner            string
-	RegisteredMillis int64 // log time
-	RevokedMillis    int64 // log time; 0 unless revoked
-	Approver         bool  // may approve calls of other agents of the same owner
-	SelfRegistered   bool  // registered by its first proof, see limits.open_registration of the constitution
+	RegisteredMillis int64     // log time
+	RevokedMillis    int64     // log time; 0 unless revoked
+	Approver         bool      // may approve calls of other agents of the same owner
+	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
+	Admitted         *Admitted // nil unless an invitation admitted it
+}
+
+// Admitted ties an agent to the grant with which it ends.
+type Admitted struct {
+	_             struct{} `cbor:",toarray"`
+	Holder        [32]byte // key of that grant
+	Invitation    [32]byte // all agents of one invitation share a quota
+	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
+}
+
+// ActiveAt reports whether an agent has its rights at a time, in Unix milliseconds: it is not revoked, and the grant
+// that admitted it has not ended.
+func (a *Agent) ActiveAt(nowMillis int64) bool {
+	ended := a.Admitted != nil && a.Admitted.ExpiresMillis != 0 && nowMillis >= a.Admitted.ExpiresMillis
+	return a.RevokedMillis == 0 && !ended
 }
 
 // Voter is a node that should vote in the region's Raft.

@@ -30,6 +30,13 @@ const (
 	TextErase         = "text.erase"
 	MemberInvite      = "member.invite"
 	MemberJoin        = "member.join"
+	AccessInvite      = "access.invite"
+	AccessJoin        = "access.join"
+	AccessGrant       = "access.grant"
+	AccessRevoke      = "access.revoke"
+	AccessRenew       = "access.renew"
+	AccessRelease     = "access.release"
+	AccessRegister    = "access.register" // a laptop registers an agent
 	RegionVoter       = "region.voter"
 	RegionRecover     = "region.recover"
 	FederationAdopt   = "federation.adopt"   // in a federation of one region
@@ -49,6 +56,7 @@ const (
 	SessionFamily Family = "session."
 	MemoryFamily  Family = "memory."
 	MarketFamily  Family = "market."
+	AccessFamily  Family = "access."
 	ChildFamily   Family = "child."
 )
 
@@ -63,8 +71,10 @@ const (
 	Agents    Senders = iota + 1
 	Operators         // of the region
 	AgentsAndOperators
-	JoinTokens // that an operator has announced with [MemberInvite]
-	Children   // the regions of a child federation
+	JoinTokens  // that an operator has announced with [MemberInvite]
+	Invitations // that an operator has recorded with [AccessInvite]
+	Holders     // keys that an invitation has admitted
+	Children    // the regions of a child federation
 )
 
 // Info describes an action.
@@ -193,6 +203,34 @@ var table = []Info{
 	{
 		Name: MemberJoin, Senders: JoinTokens,
 		Words: Words{Do: "join", Did: "joined", Object: "the region as a member"},
+	},
+	{
+		Name: AccessInvite, Senders: Operators,
+		Words: Words{Do: "make", Did: "made", Object: "an invitation", BeforeName: "the invitation"},
+	},
+	{
+		Name: AccessJoin, Senders: Invitations,
+		Words: Words{Do: "join", Did: "joined", Object: "the region", BeforeName: "the region as"},
+	},
+	{
+		Name: AccessGrant, Senders: Operators,
+		Words: Words{Do: "give", Did: "gave", Object: "access", BeforeName: "access to"},
+	},
+	{
+		Name: AccessRevoke, Senders: Operators, TakesAway: true,
+		Words: Words{Do: "revoke", Did: "revoked", Object: "access", BeforeName: "the access of"},
+	},
+	{
+		Name: AccessRenew, Senders: Holders,
+		Words: Words{Do: "renew", Did: "renewed", Object: "a lease"},
+	},
+	{
+		Name: AccessRelease, Senders: Holders,
+		Words: Words{Do: "give back", Did: "gave back", Object: "a lease"},
+	},
+	{
+		Name: AccessRegister, Senders: Holders,
+		Words: Words{Do: "register", Did: "registered", Object: "an agent of a laptop", BeforeName: "the agent"},
 	},
 	{
 		Name: RegionVoter, Senders: Operators, ChangesRegion: true,

@@ -85,6 +85,8 @@ type Region struct {
 	// FormerLogKeys has the earlier log keys of this generation, oldest first. See [Region.LogKeyAt].
 	FormerLogKeys []FormerKey
 	Operators     []Key // sorted
+	// Logins has the first logins of operators. Like Voters, it only seeds the state at the region's first entry.
+	Logins []Login
 	// OperatorsNeeded is the number of operators who must sign a change of the document or the voters; 0 means one. See
 	// [Document.CheckOperators].
 	OperatorsNeeded int64
@@ -94,6 +96,12 @@ type Region struct {
 	// voters and of members. It has no effect on other regions' nodes, so no region can take a voter from another.
 	Retired []Key
 	Market  *market.Rules // nil if there is no market; then a transition may not name a resource
+}
+
+// Login is the key with which an operator connects to the region.
+type Login struct {
+	Operator Key
+	Key      Key
 }
 
 // Kept names the first entries of a ledger.
@@ -292,6 +300,13 @@ func (r *Region) fields(fields *pci.Fields) {
 	fields.Hex("cosign_key", r.CosignKey[:])
 	r.historyFields(fields)
 	fields.Hex("log_key", r.LogKey[:])
+	if len(r.Logins) > 0 || fields.Has("logins") {
+		pci.List(fields, "logins", &r.Logins, OperatorsMax, (*Login).fields)
+		if len(r.Logins) == 0 {
+			fields.Fault("logins is left out if it is empty")
+		}
+	}
+
 	pci.Optional(fields, "market", &r.Market, marketFields)
 	fields.Text("name", &r.Name, nameBytesMax)
 	keyFields(fields, "operators", &r.Operators, OperatorsMax)
@@ -334,6 +349,11 @@ func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 		}
 		*keys = append(*keys, k)
 	}
+}
+
+func (l *Login) fields(m *pci.Fields) {
+	m.Hex("key", l.Key[:])
+	m.Hex("operator", l.Operator[:])
 }
 
 func (f *FormerKey) fields(m *pci.Fields) {
@@ -460,6 +480,9 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if err := r.checkOperatorKeys(claim); err != nil {
 		return err
 	}
+	if err := r.checkLogins(claim); err != nil {
+		return err
+	}
 	if err := r.checkVoters(names, claim); err != nil {
 		return err
 	}
@@ -519,6 +542,24 @@ func (r *Region) checkOperatorKeys(claim claimFunc) error {
 	}
 	if r.RecoveryKey != (Key{}) {
 		if err := claim(r.RecoveryKey, "recovery_key"); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkLogins allows the login of a former operator, because later versions keep the list. It seeds nothing.
+func (r *Region) checkLogins(claim claimFunc) error {
+	if len(r.Logins) > OperatorsMax {
+		return fmt.Errorf("%d logins: at most %d", len(r.Logins), OperatorsMax)
+	}
+
+	for i, login := range r.Logins {
+		if slices.ContainsFunc(r.Logins[:i], func(other Login) bool { return other.Operator == login.Operator }) {
+			return fmt.Errorf("operator %v has two logins: add further ones with `bizra invite operator`", login.Operator)
+		}
+		if err := claim(login.Key, "login"); err != nil {
 			return err
 		}
 	}

@@ -29,6 +29,7 @@ type Action struct {
 	Data map[string]any
 
 	document []byte // the federation document that the action adopts or approves
+	cosigned bool   // it needs operators_needed, although it does not change the region
 }
 
 // Submit signs an action, submits it and returns its receipt, also with an error that wraps [ErrDenied].

@@ -73,7 +73,7 @@ func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Sig
 
 // cosign adds the signatures of further operators to an action's data.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
-	if op, _ := act.Data["op"].(string); !fsm.ChangesRegion(act.Name, op) {
+	if op, _ := act.Data["op"].(string); !act.cosigned && !fsm.ChangesRegion(act.Name, op) {
 		return nil
 	}
 

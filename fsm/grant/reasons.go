@@ -1,0 +1,72 @@
+package grant
+
+import "fmt"
+
+// Reasons of denials. They make an entry only if an operator has signed the proof.
+const (
+	ReasonInvitationUnknown  = "invitation-unknown"
+	ReasonInvitationUsed     = "invitation-used"
+	ReasonInvitationExpired  = "invitation-expired"
+	ReasonInvitationRevoked  = "invitation-revoked"
+	ReasonInvitationOrphaned = "invitation-orphaned"
+	ReasonInvitationFull     = "invitation-full"
+	ReasonInvitationBusy     = "invitation-busy"
+	ReasonInvitationRole     = "invitation-role-differs"
+
+	ReasonUnknown  = "access-unknown"
+	ReasonWaiting  = "access-waiting"
+	ReasonExpired  = "access-expired"
+	ReasonLapsed   = "access-lapsed"
+	ReasonRevoked  = "access-revoked"
+	ReasonOrphaned = "access-orphaned"
+
+	// ReasonUnchanged answers a join, renewal, release or registration that has happened already. It means success.
+	ReasonUnchanged = "access-unchanged"
+
+	ReasonLedger     = "access-of-another-ledger"
+	ReasonConsent    = "access-without-consent"
+	ReasonNameTaken  = "access-name-taken"
+	ReasonByDocument = "access-needs-document"
+	ReasonVotes      = "access-of-a-voter"
+	ReasonPrefix     = "access-outside-prefix"
+	ReasonAgentsFull = "access-too-many-agents"
+)
+
+const askAgain = "ask an operator for a new line from `bizra invite`."
+
+//nolint:gochecknoglobals // constant
+var sentences = map[string]string{
+	ReasonInvitationUnknown: "The region does not know this invitation; copy the whole line, or " + askAgain,
+	ReasonInvitationUsed: "This invitation has been used already; " + askAgain +
+		" If it was stolen, `bizra access revoke` shuts the thief out.",
+	ReasonInvitationExpired:  "This invitation has expired; " + askAgain,
+	ReasonInvitationRevoked:  "This invitation was revoked, or closed when the region was restored; " + askAgain,
+	ReasonInvitationOrphaned: "The operator who made this invitation has left the region; " + askAgain,
+	ReasonInvitationFull: "All places of this invitation are taken; " +
+		"stop one of its holders, or wait until a lease ends, which takes at most an hour.",
+	ReasonInvitationBusy: "This invitation has been used too often in this hour; try again in the next one.",
+	ReasonInvitationRole: "This invitation is for another role; use the command that `bizra invite` printed.",
+
+	ReasonUnknown: "The region knows no such key, token or name; `bizra access list` shows who has access.",
+	ReasonWaiting: "This key waits until an operator accepts it with `bizra access accept`.",
+	ReasonExpired: "This access has expired; ask an operator for a new invitation or token.",
+	ReasonLapsed:  "The lease of this key has ended; join again with the same invitation and key.",
+	ReasonRevoked: "This access was revoked, and its key or token never counts again; " +
+		"ask an operator for a new invitation or token.",
+	ReasonOrphaned: "The operator who gave this access has left the region; " +
+		"another one can take it over with `bizra access accept --from`.",
+	ReasonUnchanged: "The ledger has this already; nothing more is needed.",
+
+	ReasonLedger: "data.ledger names another federation, or other keys of this region; " +
+		"sign again with the federation document in force.",
+	ReasonConsent:   "A key in the proof has not signed its consent; every key that a newcomer brings must sign.",
+	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
+	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
+		"use `bizra access accept` or `bizra federation amend`.",
+	ReasonVotes:      "This node is a voter; `bizra voter remove` ends its vote and its access.",
+	ReasonPrefix:     "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
+	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),
+}
+
+// Sentence explains a reason and says what to do. It returns "" for an unknown reason.
+func Sentence(reason string) string { return sentences[reason] }

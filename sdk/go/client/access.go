@@ -1,0 +1,36 @@
+package client
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// grantPagesMax keeps a node from filling the client's memory.
+const grantPagesMax = 2000
+
+// Grants returns all invitations, keys and tokens of the region, in any state, sorted by name.
+func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
+	var all []wire.Grant
+	after := ""
+	for range grantPagesMax {
+		page, err := get[wire.Grants](ctx, c, "list who has access", "/v1/access", query("after", after))
+		if err != nil {
+			return nil, err
+		}
+
+		all = append(all, page.Grants...)
+		if page.Next == "" {
+			return all, nil
+		}
+		after = page.Next
+	}
+
+	return nil, fmt.Errorf("list who has access: the node has sent %d pages, and no end", grantPagesMax)
+}
+
+// Grant returns the newest grant with a name. The error matches [ErrNotFound] if there is none.
+func (c *Client) Grant(ctx context.Context, name string) (*wire.Grant, error) {
+	return get[wire.Grant](ctx, c, "read the access of "+name, "/v1/access/"+escape(name), nil)
+}

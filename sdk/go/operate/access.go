@@ -1,0 +1,85 @@
+package operate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Invite records an invitation. Like the other methods for access, it has the errors of [Operator.Do].
+func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*client.Receipt, error) {
+	return o.doAccess(ctx, Action{Name: action.AccessInvite}, invite.Data)
+}
+
+// Grant admits up to [grant.BatchMax] keys or tokens without an invitation.
+func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*client.Receipt, error) {
+	forOperator := slices.ContainsFunc(items, func(i grant.Item) bool { return i.Role == grant.Operator })
+	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Add: items}.Data)
+}
+
+// Accept accepts waiting or orphaned grants: see [grant.Batch]. A vote takes a [VoterChange] too, and a new operator or
+// region takes a document instead.
+func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*client.Receipt, error) {
+	refs, err := refsOf(grants)
+	if err != nil {
+		return nil, err
+	}
+
+	forOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool { return g.Role == string(grant.Operator) })
+	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Accept: refs}.Data)
+}
+
+// TakeOver makes this operator answer for the grants of a present or former one.
+func (o *Operator) TakeOver(ctx context.Context, from federation.Key) (*client.Receipt, error) {
+	return o.doAccess(ctx, Action{Name: action.AccessGrant}, grant.Batch{From: from}.Data)
+}
+
+// Revoke ends grants for good, with all that they admitted.
+func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*client.Receipt, error) {
+	refs, err := refsOf(grants)
+	if err != nil {
+		return nil, err
+	}
+
+	own := federation.Key(o.Key.Public()).String()
+	ofAnotherOperator := slices.ContainsFunc(grants, func(g wire.Grant) bool {
+		counts := g.Kind != string(grant.KindInvitation) && g.State == string(grant.Active)
+		return counts && g.Role == string(grant.Operator) && g.Operator != own
+	})
+
+	data := func(d *federation.Document, region string) map[string]any {
+		return grant.RevokeData(d, region, refs...)
+	}
+	return o.doAccess(ctx, Action{Name: action.AccessRevoke, cosigned: ofAnotherOperator}, data)
+}
+
+// doAccess submits an action whose data names the region's ledger.
+func (o *Operator) doAccess(
+	ctx context.Context, a Action, data func(*federation.Document, string) map[string]any,
+) (*client.Receipt, error) {
+	doc, region, err := InForce(ctx, o.Client)
+	if err != nil {
+		return nil, err
+	}
+
+	a.Data = data(doc, region)
+	return o.Do(ctx, a)
+}
+
+func refsOf(grants []wire.Grant) ([]grant.Ref, error) {
+	refs := make([]grant.Ref, len(grants))
+	for i := range grants {
+		key, err := federation.ParseKey(grants[i].Key)
+		if err != nil {
+			return nil, fmt.Errorf("the node's record of %q: %w", grants[i].Name, err)
+		}
+		refs[i] = grant.Ref{Name: grants[i].Name, Key: key}
+	}
+	return refs, nil
+}

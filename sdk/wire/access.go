@@ -1,0 +1,35 @@
+package wire
+
+// Grant is an invitation, a key or a token that a region's ledger knows. Package fsm/grant has the kinds, roles and
+// states. Keys are hexadecimal, and times are in the form of RFC 3339.
+type Grant struct {
+	Name       string `json:"name"`
+	Kind       string `json:"kind"`
+	Role       string `json:"role"`
+	State      string `json:"state"` // by the clock of the node that answers
+	Key        string `json:"key"`   // a public key, or the hash of a token
+	Owner      string `json:"owner,omitempty"`
+	Operator   string `json:"operator"`             // key of the operator who answers for it
+	Invitation string `json:"invitation,omitempty"` // name of the invitation that admitted it
+	Via        string `json:"via,omitempty"`        // key of that invitation
+	Created    string `json:"created"`
+	Expires    string `json:"expires,omitempty"`
+	Revoked    string `json:"revoked,omitempty"`
+
+	Reusable bool  `json:"reusable,omitempty"`
+	Uses     int64 `json:"uses,omitempty"` // of a reusable invitation: its holders now
+	Max      int64 `json:"max,omitempty"`
+
+	Leased    bool              `json:"leased,omitempty"`
+	Accepted  bool              `json:"accepted,omitempty"` // a voter that still waits may follow as a member
+	Label     string            `json:"label,omitempty"`    // a region's name, or the name that a voter would like
+	Keys      map[string]string `json:"keys,omitempty"`     // further public keys, by purpose
+	Addresses []string          `json:"addresses,omitempty"`
+	Agents    []string          `json:"agents,omitempty"`
+}
+
+// Grants is one page of a region's grants, sorted by name.
+type Grants struct {
+	Grants []Grant `json:"grants"`
+	Next   string  `json:"next,omitempty"`
+}
