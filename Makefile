@@ -54,9 +54,12 @@ build-lake: build ## Also build bizra-lake, which is a module of its own with la
 build-repeatable: ## Build bin/bizra-sim-repeatable, for which the same seed gives the same run (only for debugging)
 	@test/tools/repeatable/build.sh
 
-.PHONY: install uninstall
-install: build-lake ## Put all programs on the PATH (BINDIR=FOLDER chooses where)
+.PHONY: install install-lake uninstall
+install: build ## Put the programs on the PATH, except bizra-lake (BINDIR=FOLDER chooses where)
 	@test/tools/install.sh install '$(BINDIR)'
+
+install-lake: build-lake ## Put bizra-lake on the PATH
+	@test/tools/install.sh install-lake '$(BINDIR)'
 
 uninstall: ## Remove what `make install` installed
 	@test/tools/install.sh uninstall '$(BINDIR)'

@@ -104,7 +104,7 @@ func TestMarket(t *testing.T) {
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 
 	lacks := r.want(pci.RejectADLInvalidTx, a.agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head))
-	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market issue gpu 4") {
+	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market buy gpu 4") {
 		t.Fatalf("without a license: %+v: %s", lacks, lacks.Message())
 	}
 	r.want(pci.RejectADLNegativeHolding, a.issue("gpu", 4, 5*credit))

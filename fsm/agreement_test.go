@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra constitution explain` does, and then
+// TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra check --proof` does, and then
 // submits them to a region. The results must agree.
 func TestGateAgreesWithTheRegion(t *testing.T) {
 	for name, edit := range map[string]func(*constitution.Constitution){

@@ -49,7 +49,7 @@ func (r *Receipt) explain() string {
 
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licenses for %d. Get a free license "+
-		"with `bizra market issue %v %d --price CREDITS`, or buy one from its holder with `bizra market buy`; "+
+		"with `bizra market buy %v %d --price CREDITS`, or buy one from its holder with `bizra market buy LICENSE`; "+
 		"`bizra market licenses` lists them.", u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 

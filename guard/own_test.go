@@ -21,15 +21,15 @@ func TestBizra(t *testing.T) {
 	decision := decide(t)
 	for want, commands := range map[effect.Verdict][]string{
 		effect.Allow: {
-			"bizra log", "bizra log show 1", "bizra log --json | jq .rule", "bizra status", "bizra approvals",
+			"bizra log", "bizra log show 1", "bizra log --json | jq .rule", "bizra status", "bizra region nodes",
 			"bizra doctor", "bizra --json doctor .",
 			"bizra check 'rm -rf ~'", "bizra check 'bizra down'", "bizra verify a.json",
 			"bizra bundle --session build-17", "bizra session show down",
-			"bizra hook status", "bizra hook test events.jsonl", "bizra submit a.json", "bizra dev",
+			"bizra status --verbose", "bizra hook test events.jsonl", "bizra submit a.json", "bizra dev",
 			"bizra node --data-dir dev/a", "go run ./cmd/bizra status",
 			"go build -o /tmp/b ./cmd/bizra && /tmp/b status", "tmux new -d 'bizra dev'", "which bizra",
-			"bizra up --help", "bizra help join", "bizra constitution lint a.yaml", "bizra --version", "bizra",
-			"for c in status doctor; do bizra $c; done", "bizra models",
+			"bizra up --help", "bizra help join", "bizra constitution test a.yaml", "bizra --version", "bizra",
+			"for c in status doctor; do bizra $c; done", "bizra models list",
 		},
 		effect.Ask: {"bizra up", "bizra hook install", "bizra $command"},
 		effect.Deny: {
@@ -38,6 +38,8 @@ func TestBizra(t *testing.T) {
 			"bizra hook mode observe", "bizra hook export https://a.example", "bizra hook --json mode observe",
 			"bizra --json hook mode observe", "bizra hook uninstall claude-code --yes",
 			"bizra models token a", "eval \"$(bizra models --json token a)\"", "bizra models token revoke 3fa1c07e",
+			"bizra log show 1 --texts", "bizra log show 1 --match a.txt", "bizra ledger erase --agent a",
+			"bizra invite voter --yes", "bizra access accept a", "bizra federation child remove a",
 			"bizra models add", "bizra models share a",
 			"bizra down", "bizra down --purge --yes", "bizra join /ip4/10.0.0.1/tcp/1", "bizra approve 7",
 			"bizra --key a approve 7", "bizra service",

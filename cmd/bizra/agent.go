@@ -163,8 +163,9 @@ func newAgentRevokeCommand() *cobra.Command {
 }
 
 type agentListOptions struct {
-	clientOptions
+	callFilterOptions
 
+	calls bool
 	after string
 	limit int
 }
@@ -172,17 +173,32 @@ type agentListOptions struct {
 func newAgentListCommand() *cobra.Command {
 	opts := &agentListOptions{}
 	cmd := &cobra.Command{
-		Use:     "list",
-		Short:   "List the agents of a region",
-		Args:    takes(),
-		Example: "  bizra agent list --json",
-		RunE:    reads(&opts.clientOptions, opts.read, printAgents),
+		Use:   "list",
+		Short: "List the agents of a region, or count their calls",
+		Args:  takes(),
+		Long: `list shows the registered agents. With --calls, or with a filter of "bizra log", it counts the calls of
+each agent instead, those with most calls first.`,
+		Example: "  bizra agent list\n  bizra agent list --effect production --since 7d",
+		RunE:    opts.run,
 	}
 
 	opts.addReadFlags(cmd)
 	addPageFlags(cmd, &opts.limit)
 	cmd.Flags().StringVar(&opts.after, "after", "", "start after this agent_id")
+	cmd.Flags().BoolVar(&opts.calls, "calls", false, "count the calls of each agent")
+	opts.addCallFilters(cmd)
+	opts.addTokenFlag(cmd)
 	return cmd
+}
+
+func (opts *agentListOptions) run(cmd *cobra.Command, args []string) error {
+	if !opts.calls && !opts.filters() {
+		return reads(&opts.clientOptions, opts.read, printAgents)(cmd, args)
+	}
+	if opts.after != "" {
+		return usagef("--after: counts of calls have no pages")
+	}
+	return opts.withCalls(opts.countCalls)(cmd, args)
 }
 
 func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Agents, error) {

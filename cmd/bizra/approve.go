@@ -26,25 +26,11 @@ const (
 	reachTimeout  = 5 * time.Second
 )
 
-type approvalsOptions struct {
-	always bool
-}
-
-func newApprovalsCommand() *cobra.Command {
-	opts := &approvalsOptions{}
-	cmd := &cobra.Command{
-		Use:     "approvals",
-		Short:   "List the calls that wait for your approval",
-		Args:    takes(),
-		Example: "  bizra approvals\n  bizra approvals --always",
-		RunE:    withHome(opts.run),
+// list prints the calls that wait, or the standing approvals.
+func (opts *approveOptions) list(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	if opts.deny || opts.end || opts.validFor > 0 {
+		return usagef("the ID is missing: `bizra approve` lists the calls that wait")
 	}
-
-	cmd.Flags().BoolVar(&opts.always, "always", false, "list the standing approvals instead")
-	return cmd
-}
-
-func (opts *approvalsOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
 	if opts.always {
 		return listStandingApprovals(cmd, gov)
 	}
@@ -135,24 +121,31 @@ type approveOptions struct {
 func newApproveCommand() *cobra.Command {
 	opts := &approveOptions{}
 	cmd := &cobra.Command{
-		Use:   "approve ID|RULE",
-		Short: "Let an agent make a call that waits for you",
-		Args:  takes("an id from `bizra approvals`"),
-		Long: `approve shows a call that a rule holds back, and signs your approval with your approver key. The agent
+		Use:   "approve [ID|RULE]",
+		Short: "List the calls that wait for you, or let an agent make one",
+		Args:  takesAtMost("an id"),
+		Long: `Without an ID, approve lists the calls that wait.
+
+With one, it shows a call that a rule holds back, and signs your approval with your approver key. The agent
 can then repeat the call: once within an hour, or with --for any number of times until then.
 
 With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name
-a rule in the project's folder. "bizra approvals --always" lists these standing approvals, and --end ends one.
+a rule in the project's folder. "bizra approve --always" lists these standing approvals, and --end ends one.
 
 The key is ~/.bizra/approver.key. It is encrypted, since agents run as the same user and could read it. --key names
 another Ed25519 key with a passphrase, or a public key (*.pub) whose private key an SSH agent holds; add that with
 "ssh-add -c", so that the SSH agent asks you each time.`,
-		Example: `  bizra approve k7f2mq4x
+		Example: `  bizra approve
+  bizra approve k7f2mq4x
   bizra approve k7f2mq4x --for 1h
   bizra approve k7f2mq4x --deny
   bizra approve --always check-skipped
   bizra approve --end 3fa81c07d2b9`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return withHome(opts.list)(cmd, args)
+			}
+
 			err := withHome(opts.run)(cmd, args)
 			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, approval.ErrNotWaiting)) {
 				return fmt.Errorf(

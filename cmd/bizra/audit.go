@@ -26,13 +26,14 @@ type auditOptions struct {
 	federation string
 	dir        string
 	backup     string
+	disk       fsckOptions
 }
 
 func newAuditCommand() *cobra.Command {
 	opts := &auditOptions{}
 	cmd := &cobra.Command{
-		Use:   "audit [--node URL | --backup DIR]",
-		Short: "Check a region's whole ledger from outside: execute every entry again",
+		Use:   "audit [--node URL | --backup DIR | --data-dir DIR]",
+		Short: "Check a region's whole ledger: execute every entry again",
 		Args:  takes(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
 attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
@@ -42,12 +43,16 @@ it also counts the texts that are present, damaged and missing.
 Name the federation document that you trust with --federation. Without it, audit believes the document that the node
 sends.
 
-To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --data-dir, the
+To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --progress-dir, the
 next audit continues where this one ended, even after an interruption.
 
-Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
-		Example: `  bizra ledger audit --backup /backup/eu --federation federation.json
-  bizra ledger audit --node http://127.0.0.1:8420 --federation federation.json --data-dir audit-eu
+Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.
+
+With --data-dir, audit checks the disk of a stopped node instead: hashes, indexes, the state and every session. It
+changes nothing. The exit code is 1 for any fault.`,
+		Example: `  bizra ledger audit --data-dir /var/lib/bizra
+  bizra ledger audit --backup /backup/eu --federation federation.json
+  bizra ledger audit --node http://127.0.0.1:8420 --federation federation.json --progress-dir audit-eu
   bizra ledger audit --node http://10.0.0.7:8420 --federation federation.json \
       --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: opts.run,
@@ -56,8 +61,9 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 	opts.addNodeFlag(cmd)
 	addBackupFlag(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
-	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder for the progress of the audit; the next audit continues there")
+	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress of the audit; the next audit continues there")
 	opts.addTokenFlag(cmd)
+	opts.disk.addFlags(cmd)
 	return cmd
 }
 
@@ -79,6 +85,10 @@ type auditReport struct {
 }
 
 func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	if opts.disk.home != "" {
+		return opts.disk.run(cmd)
+	}
+
 	cfg := audit.Config{Token: opts.token}
 	if cfg.Document, err = trustedDocument(opts.federation); err != nil {
 		return err

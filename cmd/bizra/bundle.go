@@ -351,7 +351,7 @@ func (opts *bundleOptions) proofOfCall(
 		name = c.ID
 		if !wait || periodic.Sleep(ctx, 100*time.Millisecond) != nil {
 			return "", fmt.Errorf(
-				"call %s is not in the ledger yet: `bizra hook status` says what waits, and --wait waits for it",
+				"call %s is not in the ledger yet: `bizra status --verbose` says what waits, and --wait waits for it",
 				name)
 		}
 	}

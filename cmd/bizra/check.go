@@ -17,27 +17,44 @@ import (
 )
 
 type checkOptions struct {
+	clientOptions
+	scoreOptions
+
 	constitution string
+	proof        string
 }
 
 func newCheckCommand() *cobra.Command {
 	opts := &checkOptions{}
 	cmd := &cobra.Command{
-		Use:   "check COMMAND",
-		Short: "Show what bizra would decide about a command of an agent",
-		Args:  takes("one shell command, in quotes"),
+		Use:   "check (COMMAND | --proof FILE)",
+		Short: "Show what bizra would decide about a command or a proof",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if opts.proof != "" {
+				return takes()(cmd, args)
+			}
+			return takes("one shell command, in quotes")(cmd, args)
+		},
 		Long: `check shows what a shell command would do, and whether bizra would let an agent run it in this folder.
 It runs nothing and records nothing.
+
+With --proof, it judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan
+and --snr. It shows the rule and the scores that decide, and what would make the proof pass. It does not check whether
+the agent is registered, the state of the session, or whether a person approved the call.
 
 Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check 'git push --force origin main'
-  bizra check --constitution policy.yaml 'dropdb shop'`,
+  bizra check --constitution policy.yaml 'dropdb shop'
+  bizra check --proof proof.json`,
 		RunE: opts.run,
 	}
 
 	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
 		"constitution to use (file; default: the one in force)")
+	cmd.Flags().StringVar(&opts.proof, "proof", "", "`file` with a proof to judge, or - for standard input")
+	opts.addScoreFlags(cmd)
+	opts.addNodeFlag(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
 			err)
@@ -49,6 +66,10 @@ Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 var errNotAllowed = fmt.Errorf("%w by the rules", errDenied)
 
 func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
+	if opts.proof != "" {
+		return opts.checkProof(cmd)
+	}
+
 	folder, err := os.Getwd()
 	if err != nil {
 		return err

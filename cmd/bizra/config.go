@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 
@@ -9,43 +10,40 @@ import (
 	"github.com/bizra/bizra/node/daemon"
 )
 
-func newConfigCommand() *cobra.Command {
-	return group("config", "Write and check the configuration file of a node",
-		`A node takes each option from the command line, from an environment variable, or from a file, in this order.
-The option --min-free is BIZRA_NODE_MIN_FREE in the environment and min-free in the file.`,
-		`  bizra config example > node.yaml
-  bizra config check node.yaml
-  bizra node --config node.yaml`,
-		&cobra.Command{
-			Use:     "check FILE",
-			Short:   "Check a configuration file",
-			Args:    takes("the file"),
-			Example: "  bizra config check /etc/bizra/node.yaml",
-			RunE:    runConfigCheck,
-		},
-		&cobra.Command{
-			Use:     "example",
-			Short:   "Print a configuration file with all options",
-			Args:    takes(),
-			Example: "  bizra config example > node.yaml",
-			RunE: func(cmd *cobra.Command, _ []string) error {
-				_, err := io.WriteString(cmd.OutOrStdout(), daemon.Example())
-				return err
-			},
-		})
+// addConfigFlags lets the command of a node print or check a configuration, instead of running the node.
+func addConfigFlags(cmd *cobra.Command, given *daemon.Options) {
+	prints := cmd.Flags().Bool("print-config", false, "only print an example of a configuration file, with all options")
+	checks := cmd.Flags().Bool("check-config", false, "only check the options and the file in --config")
+	cmd.MarkFlagsMutuallyExclusive("print-config", "check-config")
+
+	start := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case *prints:
+			_, err := io.WriteString(cmd.OutOrStdout(), daemon.Example())
+			return err
+		case *checks:
+			return checkConfig(cmd, given)
+		default:
+			return start(cmd, args)
+		}
+	}
 }
 
-func runConfigCheck(cmd *cobra.Command, args []string) error {
-	given := daemonOptions(cmd)
-	_ = given.Flags().Set("config", args[0]) // any text is valid
-	o, err := given.Settle()
+// checkConfig differs from `bizra doctor` in that it ignores the region. So a fault there does not prevent a reload.
+func checkConfig(cmd *cobra.Command, given *daemon.Options) error {
+	given.Note = noter(cmd)
+	settled, err := given.Settle()
 	if err != nil {
 		return err
 	}
-	if err := o.Check(); err != nil {
-		return fmt.Errorf("%s: %w", args[0], err)
+
+	file := cmd.Flag("config").Value.String()
+	what := cmp.Or(file, "the configuration")
+	if err := settled.Check(); err != nil {
+		return fmt.Errorf("%s: %w", what, err)
 	}
-	return showf(cmd, map[string]any{"file": args[0], "valid": true}, "%s is valid\n", args[0])
+	return showf(cmd, map[string]any{"file": file, "valid": true}, "%s is valid\n", what)
 }
 
 // daemonOptions returns the default options of a node, whose remarks a command prints.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -16,31 +17,60 @@ import (
 )
 
 func newConstitutionCommand() *cobra.Command {
-	return group("constitution", "Check, test and explain a constitution, and put it in force",
+	return group("constitution", "Show and test a constitution, and put it in force",
 		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
 part of the federation document; "bizra constitution apply" puts a changed one in force.`,
-		`  bizra constitution lint policy.yaml
+		`  bizra constitution show > policy.yaml
   bizra constitution test policy.yaml --cases cases/
   bizra constitution apply policy.yaml`,
-		newConstitutionDefaultCommand(), newConstitutionLintCommand(),
-		newConstitutionTestCommand(), newConstitutionExplainCommand(), newConstitutionUseCommand())
+		newConstitutionShowCommand(), newConstitutionTestCommand(), newConstitutionUseCommand())
 }
 
-func newConstitutionDefaultCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:     "default",
-		Short:   "Print the default constitution",
-		Args:    takes(),
-		Example: "  bizra constitution default > policy.yaml",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !asJSON(cmd) {
-				_, err := cmd.OutOrStdout().Write(constitution.DefaultText())
-				return err
-			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", builtInConstitution().Canonical())
-			return err
-		},
+type constitutionShowOptions struct {
+	clientOptions
+
+	builtIn bool
+}
+
+func newConstitutionShowCommand() *cobra.Command {
+	opts := &constitutionShowOptions{}
+	cmd := &cobra.Command{
+		Use:   "show",
+		Short: "Print the constitution in force, or the default one",
+		Args:  takes(),
+		Long: `show prints a constitution in a form that "bizra constitution apply" takes. A region keeps no comments,
+so the one in force is printed as JSON, which is valid YAML.`,
+		Example: "  bizra constitution show\n  bizra constitution show --default > policy.yaml",
+		RunE:    opts.run,
 	}
+
+	opts.addNodeFlag(cmd)
+	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, with its comments")
+	return cmd
+}
+
+func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
+	if opts.builtIn && !asJSON(cmd) {
+		_, err := cmd.OutOrStdout().Write(constitution.DefaultText())
+		return err
+	}
+
+	shown := builtInConstitution()
+	if !opts.builtIn {
+		_, doc, err := opts.dialForDocument(cmd)
+		if err != nil {
+			return fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
+		}
+		shown = &doc.Constitution
+	}
+
+	text := shown.Canonical()
+	if !asJSON(cmd) {
+		text = must(json.MarshalIndent(json.RawMessage(text), "", "  "))
+	}
+
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", text)
+	return err
 }
 
 func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
@@ -48,7 +78,7 @@ func builtInConstitution() *constitution.Constitution { return must(constitution
 // readConstitutionText reads a constitution's file, or standard input for "-".
 func readConstitutionText(cmd *cobra.Command, path string) ([]byte, error) {
 	return readBounded(cmd, path, constitution.DocumentBytesMax, "constitution",
-		"`bizra constitution default` prints one to start from")
+		"`bizra constitution show --default` prints one to start from")
 }
 
 // readConstitution reads and checks a constitution. The error lists its mistakes with line and column.
@@ -59,27 +89,11 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 	}
 	c, err := constitution.Parse(text)
 	if err != nil {
-		err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution lint` lists its faults:\n%w",
+		err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
 			path, err)
 		return nil, userfile.Misread(path, text, userfile.Constitution, err)
 	}
 	return c, nil
-}
-
-func newConstitutionLintCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:   "lint FILE|-",
-		Short: "Check a constitution, and show mistakes with line and column",
-		Args:  takes("a constitution"),
-		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line,
-column, member, what is wrong and what would be right. The exit code is 1 if there is a fault.
-
-For a valid constitution, it prints the policy hash that proofs must carry. Spacing, comments and the order of members
-do not change it.`,
-		Example: `  bizra constitution lint policy.yaml
-  bizra constitution default | bizra constitution lint -`,
-		RunE: runConstitutionLint,
-	}
 }
 
 type lintReport struct {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
 )
 
@@ -22,10 +24,13 @@ type constitutionTestOptions struct {
 func newConstitutionTestCommand() *cobra.Command {
 	opts := &constitutionTestOptions{}
 	cmd := &cobra.Command{
-		Use:   "test FILE|- --cases DIR",
-		Short: "Test a constitution with a folder of cases",
+		Use:   "test FILE|- [--cases DIR]",
+		Short: "Check a constitution for mistakes, and test it with cases",
 		Args:  takes("a constitution"),
-		Long: `test decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an
+		Long: `test checks whether a region could adopt a constitution. It prints each fault with line and column, or
+else the policy hash that proofs must carry. Spacing, comments and the order of fields do not change that hash.
+
+With --cases, it decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an
 unexpected decision. It also lists the rules that decided no case, because no case would fail if you removed them.
 Each file has a list of cases:
 
@@ -34,14 +39,17 @@ Each file has a list of cases:
     rule: home-or-system        # optional: the rule that should decide
     effects:
       - {does: delete, what: files, where: home, whole: true}
+  - name: overwrites the main branch
+    expect: deny
+    command: git push --force origin main    # judged in this folder, as by "bizra check"
 
-The exit code is 1 if a decision is not the expected one.`,
+The exit code is 1 if there is a fault, or if a decision is not the expected one.`,
 		Example: `  bizra constitution test policy.yaml --cases cases/
-  bizra constitution default | bizra constitution test - --cases fsm/constitution/testdata/cases --json`,
+  bizra constitution test policy.yaml`,
 		RunE: opts.run,
 	}
 
-	neededFlag(cmd, &opts.cases, "cases", "folder with the cases", "name the folder with the cases")
+	cmd.Flags().StringVar(&opts.cases, "cases", "", "folder with the cases")
 	return cmd
 }
 
@@ -64,6 +72,10 @@ type failedCase struct {
 }
 
 func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) error {
+	if !isGiven(cmd, "cases") {
+		return runConstitutionLint(cmd, args)
+	}
+
 	chosen, err := readConstitution(cmd, args[0])
 	if err != nil {
 		return err
@@ -78,6 +90,10 @@ func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) erro
 	cases, err := constitution.ReadCases(os.DirFS(opts.cases))
 	if err != nil {
 		return fmt.Errorf("read the cases of %s: %w", opts.cases, err)
+	}
+
+	if err := addEffects(cases, chosen); err != nil {
+		return err
 	}
 
 	results := chosen.Run(cases)
@@ -112,6 +128,23 @@ func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) erro
 		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), len(cases))
 	}
 	return err
+}
+
+// addEffects gives each case with a command the effects that the guard finds in it.
+func addEffects(cases []constitution.Case, chosen *constitution.Constitution) error {
+	folder, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+
+	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
+	judge := govern.NewJudge(settings.PolicyOf(chosen))
+	for i := range cases {
+		if command := cases[i].Command; command != "" {
+			cases[i].Effects = judge.CheckCommand(command, folder, own).Effects
+		}
+	}
+	return nil
 }
 
 // describeUnused names the user's own rules that decided no case. It only counts the built-in ones.

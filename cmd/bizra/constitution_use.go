@@ -35,7 +35,7 @@ You sign the change with the key that approves calls. In a federation of several
 change first: see "bizra federation propose". The command does not change whether the region registers unknown agents.
 
 If rules that are in force are not in the file, the command lists them and asks you first.`,
-		Example: `  bizra constitution lint policy.yaml
+		Example: `  bizra constitution test policy.yaml
   bizra constitution apply policy.yaml`,
 		RunE: opts.run,
 	}

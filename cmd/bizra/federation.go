@@ -9,18 +9,18 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationCommand() *cobra.Command {
-	return group("federation", "Create, show and change federation documents, and invite members", "",
+	return group("federation", "Create, show and change federation documents", "",
 		`  bizra federation new --name demo --regions eu --voters 3 --out demo
   bizra federation show demo/federation.json`,
 		newFederationNewCommand(), newFederationShowCommand(),
-		newChildCommand(), newFederationAmendCommand(),
-		newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(),
-		newFederationStatusCommand(), newFederationInviteCommand())
+		newChildCommand(),
+		newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(), newFederationInviteCommand())
 }
 
 // trustedDocument reads the document in --federation. Without the flag, it returns nil.
@@ -70,18 +70,22 @@ func (s documentSummary) writeTo(w io.Writer) {
 type federationShowOptions struct {
 	clientOptions
 
-	pin string
+	pin       string
+	proposals bool
 }
 
 func newFederationShowCommand() *cobra.Command {
 	opts := &federationShowOptions{}
 	cmd := &cobra.Command{
 		Use:   "show [FILE]",
-		Short: "Show the content of a federation document",
+		Short: "Show a federation document, and the proposals for the next one",
 		Args:  takesAtMost("a federation document"),
 		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it
 prints the document itself. Before you trust a node's document, compare its digest with one from another source, or
 give that digest as --pin.
+
+For a node, it also shows which version each region uses, which documents operators have proposed, and whose approval
+is missing. --proposals prints only that, also with --json.
 
 The document lists the bootstrap voters of each region. "bizra status" shows the current voters.`,
 		Example: "  bizra federation show demo/federation.json\n" +
@@ -91,15 +95,21 @@ The document lists the bootstrap voters of each region. "bizra status" shows the
 
 	opts.addNodeFlag(cmd)
 	addPinFlag(cmd, &opts.pin)
+	cmd.Flags().BoolVar(&opts.proposals, "proposals", false, "show only the proposals and the progress of the regions")
 	return cmd
 }
 
 func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err error) {
+	if opts.proposals && len(args) == 1 {
+		return usagef("--proposals: only a node knows them, so leave out %s", args[0])
+	}
+
+	var region *client.Client
 	var doc *federation.Document
 	if len(args) == 1 {
 		doc, err = userfile.ReadDocument(args[0])
 	} else {
-		_, doc, err = opts.dialForDocument(cmd)
+		region, doc, err = opts.dialForDocument(cmd)
 	}
 
 	if err != nil {
@@ -108,15 +118,24 @@ func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err e
 	if err := checkPin(opts.pin, doc); err != nil {
 		return err
 	}
+	if opts.proposals {
+		return showProposals(cmd, region, doc)
+	}
 	if asJSON(cmd) {
 		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", doc.Canonical())
 		return err
 	}
 
-	return show(cmd, doc, func(w io.Writer) {
+	err = show(cmd, doc, func(w io.Writer) {
 		summarize(doc, "").writeTo(w)
 		printRegions(w, doc)
 	})
+	if err != nil || region == nil {
+		return err
+	}
+
+	fmt.Fprintln(cmd.OutOrStdout())
+	return showProposals(cmd, region, doc)
 }
 
 func addPinFlag(cmd *cobra.Command, pin *string) {
@@ -133,7 +152,7 @@ func checkPin(pin string, d *federation.Document) error {
 func printRegions(w io.Writer, doc *federation.Document) {
 	c := doc.Constitution
 	fmt.Fprintf(w,
-		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v by %s, %d deny rules, timestamps within %v, "+
+		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v by %s, %d rules, timestamps within %v, "+
 			"open registration %v\n",
 		c.Thresholds.IhsanMin, c.Thresholds.SNRMin, c.Thresholds.FateMin, c.Composite.Rule, len(c.Rules),
 		time.Duration(c.Thresholds.TimestampWindowMillis)*time.Millisecond, c.Limits.OpenRegistration)

@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-type federationAmendOptions struct {
+// amendOptions are the changes of `bizra federation propose`.
+type amendOptions struct {
 	marketOptions
 
 	constitution    string
@@ -32,33 +33,9 @@ type federationAmendOptions struct {
 	out             string
 }
 
-func newFederationAmendCommand() *cobra.Command {
-	opts := &federationAmendOptions{}
-	cmd := &cobra.Command{
-		Use:   "amend FILE --out NEW",
-		Short: "Write the next version of a federation document",
-		Args:  takes("a federation document"),
-		Long: `amend writes the next version of a federation document. It can change the constitution, the operators,
-the keys and the market of a region, retire nodes, and remove a region. "bizra federation extend" adds one. Nothing
-changes until the regions adopt the new version: see "bizra federation propose".
-
-A retired node can no longer read or serve any ledger. Retire each voter that you have removed, and each member that
-must leave.
-
-The document in force is federation.json in the home of any node. To get it from a node, run
-
-  curl -s $NODE/v1/documents/$(curl -s $NODE/v1/federation | jq -r .digest)`,
-		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
-  bizra federation amend federation.json --add-operator 9d61b19d… --remove-operator 3f0c17aa… --out federation-2.json
-  bizra federation amend federation.json --add-operator 9d61b19d… --add-operator 51ab70e2… --operators-needed 2 \
-      --out federation-2.json
-  bizra federation amend federation.json --retire-node eu-2 --out federation-2.json
-  bizra federation amend federation.json --market-supply 1000000 --market-resource gpu=64@2.5 --out federation-2.json`,
-		RunE: opts.run,
-	}
-
+func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"`file` of the constitution in YAML, or - for standard input")
+		"with --out: `file` of the constitution in YAML, or - for standard input")
 	cmd.Flags().StringArrayVar(&opts.addOperator, "add-operator", nil,
 		"public `key` of an operator to add; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.removeOperator, "remove-operator", nil,
@@ -68,23 +45,20 @@ The document in force is federation.json in the home of any node. To get it from
 	cmd.Flags().StringVar(&opts.recoveryKey, "recovery-key", "",
 		"public `key` that replaces lost or stolen operator keys")
 	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
-		"`folder` for new keys; the region continues its ledger with them")
+		"with --out: `folder` for new keys; the region continues its ledger with them")
 	cmd.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil,
 		"peer ID, key or bootstrap voter's name of a `node` to shut out; may be repeated")
 	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
 	cmd.Flags().StringVar(&opts.region, "region", "",
 		"region whose operators, keys, nodes or market change (default: the only region)")
-	neededFlag(cmd, &opts.out, "out", "file to write; it must not exist", "name the file to write")
+	cmd.Flags().StringVar(&opts.out, "out", "", "only write the next version to this new `file`")
 	opts.addMarketFlags(cmd)
-	return cmd
 }
 
-func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error {
-	was, err := userfile.ReadDocument(args[0])
-	if err != nil {
-		return err
-	}
-
+// amend returns the next version of a document, and the files of new keys that it wrote.
+func (opts *amendOptions) amend(
+	cmd *cobra.Command, was *federation.Document,
+) (next *federation.Document, newKeys []bootstrap.KeyFile, err error) {
 	amendment := &bootstrap.Amendment{
 		RemoveRegion:    opts.removeRegion,
 		Region:          opts.region,
@@ -96,18 +70,24 @@ func (opts *federationAmendOptions) run(cmd *cobra.Command, args []string) error
 		NewKeys:         opts.newKeys,
 	}
 	if amendment.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
-		return err
+		return nil, nil, err
 	}
 	if amendment.Market, err = opts.marketChange(); err != nil {
-		return err
+		return nil, nil, err
 	}
 
-	next, newKeys, err := bootstrap.Amend(was, amendment)
+	next, newKeys, err = bootstrap.Amend(was, amendment)
 	if errors.Is(err, bootstrap.ErrNoChange) {
-		return usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, "+
+		return nil, nil, usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, "+
 			"--recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource",
 			err)
 	}
+	return next, newKeys, err
+}
+
+// write writes the next version of a document to --out.
+func (opts *amendOptions) write(cmd *cobra.Command, was *federation.Document) error {
+	next, newKeys, err := opts.amend(cmd, was)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,38 +20,107 @@ import (
 type federationProposeOptions struct {
 	clientOptions
 	operatorOptions
+	amendOptions
+
+	from string
+	yes  bool
 }
 
 func newFederationProposeCommand() *cobra.Command {
 	opts := &federationProposeOptions{}
 	cmd := &cobra.Command{
-		Use:   "propose FILE --operator-key FILE",
+		Use:   "propose [FILE]",
 		Short: "Propose the next version of the federation document",
-		Args:  takes("the federation document that `bizra federation amend` wrote"),
-		Long: `propose submits the next version of the federation document, signed by an operator of your region.
-"bizra federation amend" writes one.
+		Args:  takesAtMost("a federation document"),
+		Long: `propose fetches the federation document, changes it as the flags say, shows the change and asks. Then it
+submits the next version, signed by an operator of your region. "bizra constitution apply" changes the rules, and
+"bizra invite region" adds a region.
+
+With --out, it only writes the next version, which you propose later as FILE. With --from too, it needs no node.
 
 In a federation of one region, the document comes into force at once. With several regions, operators of the others
 approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
-"bizra federation status" shows the progress. The regions accept proofs all the time.
+"bizra federation show" shows the progress. The regions accept proofs all the time.
 
 If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
 removes it.
 
 Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
-new hash. You cannot withdraw a document: amend it and propose the next version.`,
-		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
-  bizra federation propose federation-2.json --operator-key operators/eu.key`,
+new hash. You cannot withdraw a document: propose the next version.`,
+		Example: `  bizra federation propose --operators-needed 2
+  bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
+  bizra federation propose --from federation.json --new-keys keys --out next.json
+  bizra federation propose next.json`,
 		RunE: opts.run,
 	}
 
 	opts.addNodeFlag(cmd)
 	opts.addChangeFlags(cmd)
+	opts.addAmendFlags(cmd)
+	cmd.Flags().StringVar(&opts.from, "from", "", "with --out: `file` of the document to change (default: the node's)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "propose without asking")
 	return cmd
 }
 
 func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) error {
-	path := args[0]
+	changes := opts.from != "" || !reflect.ValueOf(opts.amendOptions).IsZero()
+	switch {
+	case len(args) == 1 && changes:
+		return usagef("%s is proposed as it is: to change it, give it as --from, with --out", args[0])
+	case len(args) == 1:
+		return opts.proposeFile(cmd, args[0])
+	case isGiven(cmd, "out"):
+		return opts.writeNext(cmd)
+	case opts.newKeys != "":
+		return usagef("--new-keys needs --out: each voter must have the keys before you propose the document")
+	case opts.constitution != "":
+		return usagef("--constitution needs --out: `bizra constitution apply` changes the rules at once")
+	case opts.from != "":
+		return usagef("--from needs --out")
+	default:
+		return opts.proposeChanges(cmd)
+	}
+}
+
+// writeNext writes the next document to --out.
+func (opts *federationProposeOptions) writeNext(cmd *cobra.Command) error {
+	if err := need("out", opts.out, "name the file to write"); err != nil {
+		return err
+	}
+
+	was, err := trustedDocument(opts.from)
+	if opts.from == "" {
+		_, was, err = opts.dialForDocument(cmd)
+	}
+	if err != nil {
+		return err
+	}
+	return opts.write(cmd, was)
+}
+
+// proposeChanges proposes the document in force with the changes in the flags.
+func (opts *federationProposeOptions) proposeChanges(cmd *cobra.Command) error {
+	region, was, err := opts.dialForDocument(cmd)
+	if err != nil {
+		return err
+	}
+
+	next, _, err := opts.amend(cmd, was)
+	if err != nil {
+		return err
+	}
+
+	showChanges(cmd, region, was, next)
+	unattended := usagef("these are the changes; propose them with --yes")
+	if agreed, err := agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
+		return err
+	}
+
+	_, err = opts.propose(cmd, region, was, next)
+	return err
+}
+
+func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path string) error {
 	next, err := userfile.ReadDocument(path)
 	if err != nil {
 		return err
@@ -82,7 +152,7 @@ func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) err
 	// If there are signatures already, another operator wrote the document, and this one must see what it changes.
 	if len(signed.Signatures) > 0 {
 		showChanges(cmd, region, was, next)
-		if isTerminal(cmd.InOrStdin()) {
+		if !opts.yes && isTerminal(cmd.InOrStdin()) {
 			if agreed, err := confirm(cmd, "Approve these changes?", false); !agreed {
 				return err
 			}
@@ -136,7 +206,7 @@ func (opts *operatorOptions) propose(
 			missing, next.Digest())
 	}
 	return operator.Key, showf(cmd, p.Receipt,
-		"Region %s approves version %d of the federation document. %s\n`bizra federation status` shows the progress.\n",
+		"Region %s approves version %d of the federation document. %s\n`bizra federation show` shows the progress.\n",
 		p.Receipt.Region, next.Version, text)
 }
 
@@ -154,10 +224,10 @@ func newFederationApproveCommand() *cobra.Command {
 		Short: "Approve a federation document that another region proposed",
 		Args:  takes("the digest of a document"),
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
-"bizra federation status" lists the proposals. The first digits of a digest are enough if you read the changes. With
+"bizra federation show" lists the proposals. The first digits of a digest are enough if you read the changes. With
 --yes, give the whole digest: somebody could propose another document with the same first digits. If an operator
 approves several documents, the newest approval counts.`,
-		Example: `  bizra federation status
+		Example: `  bizra federation show
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
 		RunE: opts.run,
 	}
@@ -170,7 +240,7 @@ approves several documents, the newest approval counts.`,
 
 func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) error {
 	if !isHex(args[0]) {
-		return usagef("%q is not the digest of a document: `bizra federation status` lists them\n%s",
+		return usagef("%q is not the digest of a document: `bizra federation show` lists them\n%s",
 			args[0], lookalikes()["federation approve"])
 	}
 
@@ -202,33 +272,8 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 	return err
 }
 
-type federationStatusOptions struct {
-	clientOptions
-}
-
-func newFederationStatusCommand() *cobra.Command {
-	opts := &federationStatusOptions{}
-	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show proposed federation documents, and the progress of their adoption",
-		Args:  takes(),
-		Long: `status shows which version of the federation document each region uses, which documents operators have
-proposed, and whose approval is missing. If a region cannot be reached, status says why. Such a region delays a change
-only if the others are too few.`,
-		Example: "  bizra federation status",
-		RunE:    opts.run,
-	}
-
-	opts.addNodeFlag(cmd)
-	return cmd
-}
-
-func (opts *federationStatusOptions) run(cmd *cobra.Command, _ []string) error {
-	region, was, err := opts.dialForDocument(cmd)
-	if err != nil {
-		return err
-	}
-
+// showProposals prints the proposed successors of a document, and the progress of their adoption.
+func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Document) error {
 	st, err := region.FederationStatus(cmd.Context())
 	if err != nil {
 		return err
@@ -253,7 +298,7 @@ func writeFederationStatus(
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w,
 			"\nThis node knows no proposed document. A new one of another region arrives within seconds. "+
-				"`bizra federation amend` writes one.")
+				"`bizra federation propose` makes one.")
 	}
 	mirrored := operate.MirroredEntries(ctx, region)
 	for i := range st.Proposals {

@@ -11,32 +11,33 @@ import (
 	"github.com/bizra/bizra/node/offline"
 )
 
+// fsckOptions are the flags of `bizra ledger audit` for the disk of a stopped node.
 type fsckOptions struct {
 	mirrorOf string
 	scratch  string
 	home     string
 }
 
-func newFsckCommand() *cobra.Command {
-	opts := &fsckOptions{}
-	cmd := &cobra.Command{
-		Use:   "fsck --data-dir DIR",
-		Short: "Check the disk of a stopped node: execute every entry again and compare",
-		Args:  takes(),
-		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the
-root, the state, every session and every seal with the disk. It changes nothing. Stop the node first.`,
-		Example: "  bizra fsck --data-dir demo/eu-1\n  bizra fsck --data-dir demo/eu-1 --mirror us",
-		RunE:    opts.run,
-	}
-
-	neededFlag(cmd, &opts.home, "data-dir", "the node's home", "name the node's home")
+func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the disk of the stopped node with this data directory")
 	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
 		"check the mirror of this other region's ledger instead of the node's own")
 	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
-	return cmd
+	checkFirst(cmd, func() error {
+		if !isGiven(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
+			return nil
+		}
+
+		for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
+			if isGiven(cmd, name) {
+				return usagef("--%s does not apply to the check of a disk with --data-dir", name)
+			}
+		}
+		return need("data-dir", opts.home, "name the data directory of the stopped node")
+	})
 }
 
-func (opts *fsckOptions) run(cmd *cobra.Command, _ []string) (err error) {
+func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	bar := newProgress(cmd, "checking", 100, false)
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
 	var report offline.FsckReport

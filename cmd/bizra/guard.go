@@ -8,9 +8,10 @@ import (
 
 func newGuardCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "guard",
-		Short: "Judge and record the tool calls of a program, as its child process",
-		Args:  takes(),
+		Use:    "guard",
+		Hidden: true,
+		Short:  "Judge and record the tool calls of a program, as its child process",
+		Args:   takes(),
 		Long: `guard reads one JSON request a line from standard input, and answers on standard output. The SDKs start
 it for you. It uses what "bizra up" has set up. In a container it works alone, from variables.
 docs/reference/guard-protocol.md describes both, and the protocol. The program bizra-guard does the same.`,

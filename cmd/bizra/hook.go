@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
@@ -38,11 +37,10 @@ Everything that the hooks of a user need is in ~/.bizra (or $BIZRA_HOME). hook.j
   }
 
 If you have chosen a passphrase, a change of this file is in force only after "bizra hook sign".`,
-		`  bizra hook status
-  bizra hook mode observe
+		`  bizra hook mode observe
   bizra hook test events.jsonl`,
-		newHookInstallCommand(), newHookUninstallCommand(), newHookStatusCommand(), newHookModeCommand(),
-		newHookSignCommand(), newHookExportCommand(), newHookFlushCommand(), newHookOpenCommand(), newHookTestCommand())
+		newHookInstallCommand(), newHookUninstallCommand(), newHookModeCommand(),
+		newHookSignCommand(), newHookExportCommand(), newHookFlushCommand(), newHookTestCommand())
 }
 
 // withHome returns the RunE of a command that uses the home of this user's hooks.
@@ -58,20 +56,13 @@ func withHome(
 	}
 }
 
-func newHookStatusCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:     "status",
-		Short:   "Show the hooks' configuration, their decisions and the waiting records",
-		Args:    takes(),
-		Example: "  bizra hook status --json",
-		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			s, err := h.Status()
-			if err != nil {
-				return err
-			}
-			return show(cmd, s, func(w io.Writer) { writeHookStatus(w, s) })
-		}),
+// runHookStatus prints the hooks' configuration, their decisions and the waiting records.
+func runHookStatus(cmd *cobra.Command, gov *govern.Governor) error {
+	s, err := gov.Status()
+	if err != nil {
+		return err
 	}
+	return show(cmd, s, func(w io.Writer) { writeHookStatus(w, s) })
 }
 
 const unsentShown = 10
@@ -150,6 +141,7 @@ func newHookFlushCommand() *cobra.Command {
 	opts := &hookFlushOptions{}
 	cmd := &cobra.Command{
 		Use:     "flush",
+		Hidden:  true,
 		Short:   "Submit the waiting records",
 		Args:    takes(),
 		Example: "  bizra hook flush --timeout 1m",
@@ -168,37 +160,4 @@ func (opts *hookFlushOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []
 		return err
 	}
 	return showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
-}
-
-type hookOpenOptions struct {
-	digest string
-}
-
-func newHookOpenCommand() *cobra.Command {
-	opts := &hookOpenOptions{}
-	cmd := &cobra.Command{
-		Use:   "open REF",
-		Short: "Check that a text belongs to a digest in a proof",
-		Args:  takes("the reference beside the digest in the proof"),
-		Long: `open reads a text from standard input, such as a tool's input, and recomputes its digest. It also
-prints the digest's salt. Anybody who has the text and the salt can compute the digest, an HMAC-SHA-256. The salt is
-of no use for other digests.`,
-		Example: `  echo '{"command":"go test ./..."}' | bizra hook open 3f0a… --digest 9d61…`,
-		RunE:    withHome(opts.run),
-	}
-
-	cmd.Flags().StringVar(&opts.digest, "digest", "", "the digest that the text must have")
-	return cmd
-}
-
-func (opts *hookOpenOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), agentcli.EventBytesMax))
-	if err != nil {
-		return fmt.Errorf("read the text: %w", err)
-	}
-	o, err := gov.OpenDigest(args[0], opts.digest, text)
-	if err != nil {
-		return err
-	}
-	return showf(cmd, o, "digest  %s\nsalt    %s\n", o.Digest, o.Salt)
 }

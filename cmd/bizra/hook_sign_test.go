@@ -17,10 +17,11 @@ import (
 // TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the
 // command that cobra finds.
 func TestAgentsRunOnlyListedCommands(t *testing.T) {
-	listed := strings.Split("agent list,agent show,approvals,audit,bundle,check,child list,config check,config example,constitution default,constitution explain,"+
-		"constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
-		"hook test,keygen,log,log agents,log show,market epochs,market holders,market licenses,market show,models why,node,pattern list,pattern show,peers,"+
-		"replay,session history,session list,session open,session show,session step,status,submit,verify,version,help", ",")
+	listed := strings.Split("agent list,agent show,bundle,check,constitution show,constitution test,dev,doctor,"+
+		"federation child list,federation show,hook flush,hook test,keygen,ledger audit,ledger watch,log,log show,"+
+		"market epochs,market holders,market licenses,market show,models explain,models list,node,pattern list,"+
+		"pattern show,region nodes,replay,session list,session open,session show,session step,status,submit,verify,"+
+		"version,help", ",")
 	root, j := newRootCommand(), govern.NewJudge(settings.DefaultPolicy())
 	allows := func(args []string) bool {
 		call := guard.Call{
@@ -55,7 +56,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 			for at := range path {
 				args := slices.Concat(path[:at], filler, path[at:])
 				found, _, err := root.Find(args)
-				if err != nil || found.HasSubCommands() && found.Name() != "token" && found.Name() != "memory" || slices.Contains(listed, strings.Join(pathOf(found), " ")) {
+				if err != nil || found.HasSubCommands() || slices.Contains(listed, strings.Join(pathOf(found), " ")) {
 					continue // a group only prints its help
 				}
 				denied++

@@ -30,7 +30,7 @@ agents get new keys for it. An operator of the region registers them once, with 
 then, their calls are denied.
 
 This machine's own ledger is closed: its sessions end, and nothing is added to it. "bizra log" still shows what it
-holds, and "bizra fsck --data-dir ~/.bizra/region" checks it. A laptop does not vote, and keeps no copy of the region's
+holds, and "bizra ledger audit --data-dir ~/.bizra/region" checks it. A laptop does not vote, and keeps no copy of the region's
 ledger.
 
 This machine finds all voters of the region, and believes only nodes that the region's operators have made voters. If

@@ -96,7 +96,7 @@ func writeLaptopBacklog(line lineFunc, status *install.Status) {
 	}
 
 	if status.Refused > 0 {
-		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where",
+		line("refused", "%s that the ledger does not have in full; `bizra status --verbose` says where",
 			format.Count(status.Refused, "record", "records"))
 	}
 	if status.WordsOnly {
@@ -108,7 +108,7 @@ func writeLaptopBacklog(line lineFunc, status *install.Status) {
 		line("approvals", "off until an operator registers your key: `bizra join` shows the command")
 	}
 	if status.Waiting > 0 {
-		line("waiting", "%s for your approval: `bizra approvals`", format.Count(status.Waiting, "call", "calls"))
+		line("waiting", "%s for your approval: `bizra approve`", format.Count(status.Waiting, "call", "calls"))
 	}
 }
 

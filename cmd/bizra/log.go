@@ -58,11 +58,11 @@ beside it.
 Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
 		`  bizra log --since 2h --denied
   bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
-  bizra log agents --effect delete --since 7d
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
-		newLogShowCommand(), newLogAgentsCommand())
+		newLogShowCommand())
 	cmd.RunE = opts.withCalls(opts.run)
+	opts.addCallSource(cmd)
 	opts.addCallFilters(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied or wait for a person")
@@ -110,7 +110,12 @@ func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
 	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
 	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
 	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
-	opts.addCallSource(cmd)
+}
+
+// filters reports whether any filter is set.
+func (opts *callFilterOptions) filters() bool {
+	return cmp.Or(opts.since, opts.until, opts.recordedSince, opts.agent, opts.person, opts.effect, opts.decision,
+		opts.by, opts.tool, opts.session, opts.text) != ""
 }
 
 // callQuery returns the query from the filters on the command line.
@@ -145,7 +150,7 @@ func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query 
 	if _, local := from.(*calllog.Log); local && query.Agent != "" {
 		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
-			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`",
+			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list --calls`",
 				query.Agent, agentcli.Names())
 		}
 		return query, err
@@ -187,7 +192,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 func noteNoCalls(cmd *cobra.Command) {
 	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		isFilter := f.Name != "node" && f.Name != "token" && f.Name != "limit"
+		isFilter := f.Name != "node" && f.Name != "token" && f.Name != "limit" && f.Name != "calls"
 		if isFilter {
 			text = "No calls match."
 		}
@@ -437,44 +442,35 @@ func outcome(c *client.Call) string {
 	return text
 }
 
-func newLogAgentsCommand() *cobra.Command {
-	opts := &callFilterOptions{}
-	cmd := &cobra.Command{
-		Use:   "agents",
-		Short: "Count the calls of each agent",
-		Args:  takes(),
-		Long:  `agents lists the agents whose calls the filters select, those with most calls first.`,
-		Example: `  bizra log agents --effect production --since 7d
-  bizra log agents --decision denied --node http://10.0.0.7:8420 --token "$TOKEN"`,
-		RunE: opts.withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
-			q, err := opts.callQuery(cmd, from)
-			if err != nil {
-				return err
-			}
-
-			agents, err := from.Agents(cmd.Context(), q)
-			if err != nil {
-				return err
-			}
-			if len(agents) == 0 && !asJSON(cmd) {
-				noteNoCalls(cmd)
-				return nil
-			}
-
-			return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
-				t := table{main: 1}
-				t.add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
-				for _, a := range agents {
-					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Denied, 10),
-						strconv.FormatInt(a.Waiting, 10),
-						shortTime(a.Last))
-				}
-				t.fit(terminalWidth(cmd.OutOrStdout()))
-				fmt.Fprint(w, t.text())
-			})
-		}),
+// countCalls lists the agents whose calls the filters select, those with most calls first.
+func (opts *agentListOptions) countCalls(cmd *cobra.Command, from calls, _ []string) error {
+	q, err := opts.callQuery(cmd, from)
+	if err != nil {
+		return err
 	}
 
-	opts.addCallFilters(cmd)
-	return cmd
+	agents, err := from.Agents(cmd.Context(), q)
+	if err != nil {
+		return err
+	}
+	if len(agents) == 0 && !asJSON(cmd) {
+		noteNoCalls(cmd)
+		return nil
+	}
+
+	if opts.limit > 0 {
+		agents = agents[:min(len(agents), opts.limit)]
+	}
+
+	return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
+		t := table{main: 1}
+		t.add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
+		for _, a := range agents {
+			t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Denied, 10),
+				strconv.FormatInt(a.Waiting, 10),
+				shortTime(a.Last))
+		}
+		t.fit(terminalWidth(cmd.OutOrStdout()))
+		fmt.Fprint(w, t.text())
+	})
 }

@@ -16,12 +16,16 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
+	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 type logShowOptions struct {
 	clientOptions
+
+	texts bool
+	match string
 }
 
 func newLogShowCommand() *cobra.Command {
@@ -32,9 +36,19 @@ func newLogShowCommand() *cobra.Command {
 		Args:  takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the
 ledger, which regions have attested it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the
-call's entry.`,
-		Example: "  bizra log show 1",
+call's entry.
+
+The ledger has only digests of what agents said. --texts prints the texts that the region keeps beside it, with their
+SHA-256. --match checks that a file is a text that this machine recorded as a digest. It prints the salt, with which
+anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be the digest of any proof.`,
+		Example: `  bizra log show 1
+  bizra log show 7564d2… --texts
+  bizra log show k7f2mq4x --match request.json`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if opts.texts || isGiven(cmd, "match") {
+				return opts.runOnProofs(cmd, args[0])
+			}
+
 			from, err := opts.callsWith(cmd, args[0])
 			if err != nil {
 				return err
@@ -44,7 +58,66 @@ call's entry.`,
 	}
 
 	opts.addCallSource(cmd)
+	cmd.Flags().BoolVar(&opts.texts, "texts", false, "print the texts that the region keeps for it")
+	cmd.Flags().StringVar(&opts.match, "match", "", "check that this `file` is a recorded text; - is standard input")
+	cmd.MarkFlagsMutuallyExclusive("texts", "match")
 	return cmd
+}
+
+// runOnProofs handles --texts and --match.
+func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
+	region, proofs, err := opts.findProofs(cmd, name)
+	if err != nil {
+		return err
+	}
+	defer region.Close()
+
+	if opts.texts {
+		return opts.showTexts(cmd, region, proofs)
+	}
+
+	local, err := openLocalCalls()
+	if err != nil {
+		return err
+	}
+
+	text, err := readBounded(cmd, opts.match, agentcli.EventBytesMax, "text", "name the file with the text")
+	if err != nil {
+		return err
+	}
+
+	opened, err := local.Match(cmd.Context(), region, proofs, text)
+	if err != nil {
+		return err
+	}
+	return showf(cmd, opened, "digest  %s\nsalt    %s\n", opened.Digest, opened.Salt)
+}
+
+// findProofs returns the proof with a name, or the proofs of the call with that name, and a client of their region.
+func (opts *logShowOptions) findProofs(cmd *cobra.Command, name string) (*client.Client, []string, error) {
+	// The id of a call is shorter than an envelope_id or a digest.
+	const envelopeIDLength = 36
+	if len(name) >= envelopeIDLength {
+		region, err := opts.dial(cmd, readRetriesMax)
+		return region, []string{name}, err
+	}
+
+	from, err := opts.callsWith(cmd, name)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	call, err := from.Named(cmd.Context(), name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if call.Digest == "" {
+		return nil, nil, errors.New("the call is not in the ledger: `bizra status --verbose` says what waits")
+	}
+
+	proofs := slices.Compact([]string{call.Digest, cmp.Or(call.AnswerDigest, call.Digest)})
+	region, err := opts.regionOf(cmd, from)
+	return region, proofs, err
 }
 
 // callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the
@@ -253,8 +326,8 @@ func (s *shownCall) writeModel(line lineFunc) {
 
 	// Only this machine has the salts.
 	if answer.Request.Ref != "" && s.Record != nil {
-		line("request", "bizra hook open %s --digest %s < request.json", answer.Request.Ref, answer.Request.Digest)
-		line("answer", "bizra hook open %s --digest %s < answer.txt", answer.Answer.Ref, answer.Answer.Digest)
+		line("request", "bizra log show %s --match request.json", s.ID)
+		line("answer", "bizra log show %s --match answer.txt", s.ID)
 	}
 }
 
@@ -266,7 +339,7 @@ func (s *shownCall) writeProof(line lineFunc) {
 		return
 	}
 	if s.Entry == nil {
-		line("ledger", "not in the ledger: `bizra hook status` says what waits")
+		line("ledger", "not in the ledger: `bizra status --verbose` says what waits")
 		return
 	}
 
@@ -301,6 +374,6 @@ func (s *shownCall) writeProof(line lineFunc) {
 
 	// Only the agent's machine has the command; the region may have texts beside the proof.
 	if s.Command == "" {
-		line("texts", "bizra text show %s%s", s.Digest, s.node)
+		line("texts", "bizra log show --texts %s%s", s.Digest, s.node)
 	}
 }

@@ -21,11 +21,11 @@ in tax for each hour, and must sell it to anybody who pays that price. Steps of 
 one. Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 		`  bizra market show
   bizra market pay acme 500 --operator-key operators/eu.key    # out of the treasury
-  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder
+  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder
   bizra market licenses --resource gpu
   bizra market buy 7 --price 25 --key builder.key --agent-id builder`,
 		newMarketShowCommand(), newMarketHoldersCommand(), newMarketLicensesCommand(), newMarketEpochsCommand(),
-		newMarketIssueCommand(), newMarketReassessCommand(), newMarketBuyCommand(), newMarketReleaseCommand(),
+		newMarketReassessCommand(), newMarketBuyCommand(), newMarketReleaseCommand(),
 		newMarketPayCommand())
 }
 
@@ -39,7 +39,7 @@ func newMarketShowCommand() *cobra.Command {
 		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, _ []string) (*client.Market, error) {
 			m, err := region.Market(cmd.Context())
 			return m, ifNotFound(err,
-				"the region has no market: an operator can create one with `bizra federation amend --market-supply`")
+				"the region has no market: an operator can create one with `bizra federation propose --market-supply`")
 		}, printMarket),
 	})
 }

@@ -17,6 +17,14 @@ import (
 func (opts *signerOptions) addTradeFlags(cmd *cobra.Command) {
 	opts.addNodeFlag(cmd)
 	opts.addSignerFlags(cmd)
+	hideClaims(cmd)
+}
+
+// hideClaims takes the claims of an agent out of the help, for commands whose defaults nearly always suit.
+func hideClaims(cmd *cobra.Command) {
+	for _, name := range []string{"ihsan", "snr", "agent-type"} {
+		cmd.Flag(name).Hidden = true
+	}
 }
 
 // optionalCredits returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
@@ -85,27 +93,11 @@ func (opts *signerOptions) onLicense(
 	return c
 }
 
-type marketIssueOptions struct {
-	priceOptions
-	signerOptions
-}
-
-func newMarketIssueCommand() *cobra.Command {
-	opts := &marketIssueOptions{}
-	cmd := &cobra.Command{
-		Use:     "issue RESOURCE UNITS --price CREDITS --key FILE",
-		Short:   "Get a license for free units, at the region's price",
-		Args:    takes("a resource", "units"),
-		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
-		RunE:    opts.onNode(opts.run),
+// buyUnits gets a new license for free units of a resource, at the region's price.
+func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client, args []string) error {
+	if opts.maxPrice != "" {
+		return usagef("--max-price is for a license: free units have the price that `bizra market show` lists")
 	}
-
-	opts.addTradeFlags(cmd)
-	opts.addNeededPrice(cmd)
-	return cmd
-}
-
-func (opts *marketIssueOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
 	if _, ok := market.ParseResource(args[0]); !ok {
 		return usagef("%q is not a resource: %s", args[0], resourceNames())
 	}
@@ -161,11 +153,24 @@ type marketBuyOptions struct {
 func newMarketBuyCommand() *cobra.Command {
 	opts := &marketBuyOptions{}
 	cmd := opts.onLicense(&cobra.Command{
-		Use:   "buy LICENSE --price CREDITS --key FILE",
-		Short: "Buy a license from its holder, who cannot refuse",
-		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n" +
+		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS --key FILE",
+		Short: "Buy free units, or a license from its holder, who cannot refuse",
+		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
 			"  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
+
+	buyLicense := cmd.RunE
+	cmd.Args = cobra.ArbitraryArgs
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch len(args) {
+		case 1:
+			return buyLicense(cmd, args)
+		case 2:
+			return opts.onNode(opts.buyUnits)(cmd, args)
+		default:
+			return usagef("name a resource and a number of units, or the number of a license")
+		}
+	}
 
 	opts.addNeededPrice(cmd)
 	addCreditsFlag(cmd, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")

@@ -38,19 +38,30 @@ type memoryOptions struct {
 }
 
 func newMemoryCommand() *cobra.Command {
+	return group("memory", "Search what your agents remember, add to it, and forget",
+		"Memories belong to a project, to you or to a team. docs/guides/memory.md is the guide.",
+		`  bizra memory add "The tests need Postgres: run docker compose up db first."
+  bizra memory search testing with postgres
+  bizra memory forget 7564d2a1`,
+		newMemorySearchCommand(),
+		newMemoryAddCommand(),
+		newMemoryShowCommand(),
+		newMemoryForgetCommand(),
+		newMemoryRemediesCommand(),
+		newMemoryServeCommand(),
+	)
+}
+
+func newMemorySearchCommand() *cobra.Command {
 	opts := &memoryOptions{}
 	cmd := &cobra.Command{
-		Use:   "memory [WORDS]",
-		Short: "Search what your agents remember, add to it, and forget",
+		Use:   "search [WORDS]",
+		Short: "Search the memories, or list the newest",
 		Args:  cobra.ArbitraryArgs,
-		Long: `memory searches the memories of this project, your own and those of teams, the best first. Without
-words, it lists the newest. With --node or $BIZRA_NODE, it searches all that your token may read there.
-docs/guides/memory.md is the guide.`,
-		Example: `  bizra memory add "The tests need Postgres: run docker compose up db first."
-  bizra memory testing with postgres
-  bizra memory -- add a column    # words that begin like a command
-  bizra memory forget 7564d2a1`,
-		RunE: opts.run,
+		Long: `search finds memories of this project, your own and those of teams, the best first. Without
+words, it lists the newest. With --node or $BIZRA_NODE, it searches all that your token may read there.`,
+		Example: "  bizra memory search testing with postgres",
+		RunE:    opts.run,
 	}
 
 	opts.addNodeFlag(cmd)
@@ -60,14 +71,6 @@ docs/guides/memory.md is the guide.`,
 	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
 	cmd.MarkFlagsMutuallyExclusive("scope", "all")
-	cmd.AddCommand(
-		newMemoryAddCommand(),
-		newMemoryShowCommand(),
-		newMemoryForgetCommand(),
-		newMemoryRemediesCommand(),
-		newMemoryServeCommand(),
-	)
-
 	return cmd
 }
 

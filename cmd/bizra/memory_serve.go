@@ -19,9 +19,10 @@ type memoryServeOptions struct {
 func newMemoryServeCommand() *cobra.Command {
 	opts := &memoryServeOptions{}
 	cmd := &cobra.Command{
-		Use:   "serve",
-		Short: "Give an MCP client the tools remember, recall and forget",
-		Args:  takes(),
+		Use:    "serve",
+		Hidden: true,
+		Short:  "Give an MCP client the tools remember, recall and forget",
+		Args:   takes(),
 		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the
 client starts it. "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under
 that name does the log leave out the words of memories.`,

@@ -5,14 +5,14 @@ import (
 )
 
 func newModelsCommand() *cobra.Command {
-	cmd := group("models", "List the models that your agents reach through the gateway",
-		`models lists the backends of the gateway by tier: edge is this machine, local is your team's server, and pool
-is anybody else. It also finds a llama.cpp or Ollama that runs here. docs/guides/models.md is the guide.`,
-		`  bizra models
-  bizra models add         # confirm a llama.cpp or Ollama that runs here
-  bizra models explain fast    # where the name "fast" leads`, newModelsAddCommand(), newModelsWhyCommand())
+	cmd := group("models", "Manage the models that your agents reach through the gateway",
+		`The backends of the gateway have tiers: edge is this machine, local is your team's server, and pool
+is anybody else. docs/guides/models.md is the guide.`,
+		`  bizra models list
+  bizra models add             # confirm a llama.cpp or Ollama that runs here
+  bizra models explain fast    # where the name "fast" leads`,
+		newModelsListCommand(), newModelsAddCommand(), newModelsWhyCommand())
 
-	cmd.RunE = withHome(runModels)
 	cmd.AddCommand(
 		newModelsTokenCommand(),
 		newModelsShareCommand(),

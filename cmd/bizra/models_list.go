@@ -26,7 +26,7 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// shownModels is the output of `bizra models`.
+// shownModels is the output of `bizra models list`.
 type shownModels struct {
 	*models.Listing
 	Closed   string            `json:"closed,omitempty"` // why the gateway does not listen
@@ -37,6 +37,16 @@ type shownModels struct {
 func backendsOf(gov *govern.Governor) *models.Registry {
 	// A check of health keeps no connection.
 	return models.New(models.Options{Dir: gov.Dir, Config: gov.Models, Peer: new(pool.Peers).To})
+}
+
+func newModelsListCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List the backends and their models, and find a llama.cpp or Ollama that runs here",
+		Args:    takes(),
+		Example: "  bizra models list",
+		RunE:    withHome(runModels),
+	}
 }
 
 func runModels(cmd *cobra.Command, gov *govern.Governor, _ []string) error {

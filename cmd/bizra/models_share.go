@@ -63,7 +63,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return ifNotFound(err,
 			"your region has no market, so nobody can get a license: `bizra join` one that has, "+
-				"or ask its operator for `bizra federation amend --market-supply`")
+				"or ask its operator for `bizra federation propose --market-supply`")
 	}
 
 	offer, err := pool.NewOffer(cmd.Context(), backendsOf(gov), args[0])

@@ -54,6 +54,7 @@ the address of the first one. Later starts need no --join.`,
 
 	cmd.Flags().SortFlags = false
 	cmd.Flags().AddFlagSet(given.Flags())
+	addConfigFlags(cmd, given)
 	return cmd
 }
 

@@ -147,6 +147,7 @@ With --session, belief, entropy and observations come from the session, unless y
 
 	opts.addNodeFlag(cmd)
 	opts.addSignerFlags(cmd)
+	hideClaims(cmd)
 	neededFlag(cmd, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
 	neededFlag(cmd, &opts.statement, "statement", "the pattern in words, at most 2048 bytes",
 		"put the pattern into words")

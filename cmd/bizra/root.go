@@ -135,7 +135,7 @@ Environment variables:
 	root.SetFlagErrorFunc(explainFlagError)
 
 	addCommandGroups(root)
-	root.AddCommand(newServiceCommand(), newVersionCommand(), newManCommand())
+	root.AddCommand(newGuardCommand(), newServiceCommand(), newVersionCommand(), newManCommand())
 
 	tellApart(root)
 	fitHelp(root)
@@ -150,6 +150,13 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	if cmd.HasSubCommands() {
 		if unknown := cmd.Args(cmd, cmd.Flags().Args()); unknown != nil {
 			return unknown
+		}
+	}
+
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		successors := map[string]string{"home": "data-dir", "dir": "data-dir", "log": "log-level"}
+		if successor := cmd.Flag(successors[unknown.GetSpecifiedName()]); successor != nil {
+			return usagef("%w; use --%s", err, successor.Name)
 		}
 	}
 
@@ -183,6 +190,7 @@ func addCommandGroups(root *cobra.Command) {
 		newNodeCommand(),
 		newLoginCommand(),
 		newStatusCommand(),
+		newDoctorCommand(),
 	)
 	add("records", "Submit and check proofs:",
 		newKeygenCommand(),
@@ -191,7 +199,6 @@ func addCommandGroups(root *cobra.Command) {
 		newBundleCommand(),
 		newVerifyCommand(),
 		newLedgerCommand(),
-		newTextCommand(),
 		newPatternsCommand(),
 		newMarketCommand(),
 	)
@@ -200,12 +207,10 @@ func addCommandGroups(root *cobra.Command) {
 		newDownCommand(),
 		newLogCommand(),
 		newOpenCommand(),
-		newApprovalsCommand(),
 		newApproveCommand(),
 		newCheckCommand(),
 		newReplayCommand(),
 		newConstitutionCommand(),
-		newDoctorCommand(),
 		newJoinCommand(),
 		newHookCommand(),
 	)
@@ -213,14 +218,11 @@ func addCommandGroups(root *cobra.Command) {
 		newMCPCommand(),
 		newModelsCommand(),
 		newMemoryCommand(),
-		newGuardCommand(),
 	)
 	add("regions", "Operate regions and federations:",
 		newFederationCommand(),
-		newConfigCommand(),
 		newAgentCommand(),
 		newTokenCommand(),
-		newFsckCommand(),
 		newRegionCommand(),
 	)
 }

@@ -17,9 +17,10 @@ type serviceOptions struct {
 func newServiceCommand() *cobra.Command {
 	opts := &serviceOptions{}
 	cmd := &cobra.Command{
-		Use:   "service",
-		Short: "Run the service that `bizra up` starts",
-		Args:  takes(),
+		Use:    "service",
+		Hidden: true,
+		Short:  "Run the service that `bizra up` starts",
+		Args:   takes(),
 		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you
 need this command only to find a fault.
 

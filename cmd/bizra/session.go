@@ -21,9 +21,8 @@ func newSessionCommand() *cobra.Command {
 			"becomes an entry of the ledger.",
 		`  bizra session open s1 --key agent.key
   bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
-  bizra session history s1`,
-		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand(),
-		newSessionHistoryCommand())
+  bizra session show s1`,
+		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand())
 }
 
 // notFound explains that a session does not exist.
@@ -31,27 +30,54 @@ func notFound(id string, err error) error {
 	return ifNotFound(err, "the region has no session %q: `bizra session list` lists its sessions", id)
 }
 
+type sessionShowOptions struct {
+	clientOptions
+
+	from  int64
+	limit int
+}
+
 func newSessionShowCommand() *cobra.Command {
-	opts := &clientOptions{}
-	return opts.addReadFlags(&cobra.Command{
-		Use:     "show SESSION",
-		Short:   "Show the current state of a session",
-		Args:    takes("a session"),
-		Example: "  bizra session show build-17",
-		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
-			s, err := region.Session(cmd.Context(), args[0])
-			if err != nil {
-				return nil, notFound(args[0], err)
-			}
-			t := traceOf(cmd, region, s.ID)
-			return &shownSession{s, t.SNR, t}, nil
-		}, printSession),
+	opts := &sessionShowOptions{}
+	cmd := opts.addReadFlags(&cobra.Command{
+		Use:   "show SESSION",
+		Short: "Show the state of a session and its steps, oldest first",
+		Args:  takes("a session"),
+		Example: `  bizra session show build-17
+  bizra session show build-17 --from 100 --limit 50`,
+		RunE: reads(&opts.clientOptions, opts.read, printSession),
 	})
+
+	addPageFlags(cmd, &opts.limit)
+	opts.addTokenFlag(cmd)
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at the step with this number")
+	restrict(cmd, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
+	return cmd
+}
+
+func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
+	session, err := region.Session(cmd.Context(), args[0])
+	if err != nil {
+		return nil, notFound(args[0], err)
+	}
+
+	trace := traceOf(cmd, region, session.ID)
+	shown := &shownSession{Session: session, SNR: trace.SNR, Steps: []client.Node{}, trace: trace}
+	err = eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
+		page, err := region.History(cmd.Context(), session.ID, *from, limit)
+		shown.Steps = append(shown.Steps, page.Nodes...)
+		shown.Next = page.Next
+		return page.Next, err
+	})
+	return shown, err
 }
 
 type shownSession struct {
 	*client.Session
-	SNR   *float64 `json:"session_snr,omitempty"`
+	SNR   *float64      `json:"session_snr,omitempty"`
+	Steps []client.Node `json:"steps"`
+	Next  *int64        `json:"next,omitempty"` // the --from of the next page
+
 	trace *client.Trace
 }
 
@@ -94,7 +120,9 @@ func printSession(w io.Writer, s *shownSession) {
 	if len(s.Tips) == 0 {
 		fmt.Fprintf(w, "ended: the last step is %s, %s\n", s.Last.Head, s.Last.State)
 	}
-	fmt.Fprintf(w, "%s; `bizra session history %s` lists them\n", format.Count(s.Nodes, "step", "steps"), s.ID)
+
+	fmt.Fprintf(w, "%s:\n", format.Count(s.Nodes, "step", "steps"))
+	printSteps(w, s.Steps)
 }
 
 type sessionListOptions struct {
@@ -137,46 +165,9 @@ func printSessions(w io.Writer, all *client.Sessions) {
 	}
 }
 
-type sessionHistoryOptions struct {
-	clientOptions
-
-	from  int64
-	limit int
-}
-
-func newSessionHistoryCommand() *cobra.Command {
-	opts := &sessionHistoryOptions{}
-	cmd := opts.addReadFlags(&cobra.Command{
-		Use:     "history SESSION",
-		Short:   "List the steps of a session, oldest first",
-		Args:    takes("a session"),
-		Example: "  bizra session history build-17 --from 100 --limit 50",
-		RunE:    reads(&opts.clientOptions, opts.read, printHistory),
-	})
-
-	addPageFlags(cmd, &opts.limit)
-	opts.addTokenFlag(cmd)
-	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at this number")
-	restrict(cmd, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
-	return cmd
-}
-
-func (opts *sessionHistoryOptions) read(
-	cmd *cobra.Command, region *client.Client, args []string,
-) (*client.History, error) {
-	all := &client.History{Session: args[0], Nodes: []client.Node{}}
-	err := eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
-		page, err := region.History(cmd.Context(), args[0], *from, limit)
-		all.Nodes = append(all.Nodes, page.Nodes...)
-		all.Next = page.Next
-		return page.Next, notFound(args[0], err)
-	})
-	return all, err
-}
-
-func printHistory(w io.Writer, all *client.History) {
+func printSteps(w io.Writer, steps []client.Node) {
 	fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
-	for _, n := range all.Nodes {
+	for _, n := range steps {
 		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n",
 			n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index,
 			n.Head, visible(cmp.Or(n.Reason, "-")))

@@ -30,6 +30,11 @@ newest calls. With --node or $BIZRA_NODE, or if you never ran "bizra up", it sho
   bizra status --node unix://$HOME/.bizra/node.sock`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			home, ok := opts.wantsLaptop()
+			if ok && must(cmd.Flags().GetBool("verbose")) {
+				if gov, err := userdir.OpenGovernor(); err == nil {
+					return runHookStatus(cmd, gov)
+				}
+			}
 			if ok && home.HasRegion() {
 				return runLaptopStatus(cmd, home)
 			}
@@ -43,6 +48,7 @@ newest calls. With --node or $BIZRA_NODE, or if you never ran "bizra up", it sho
 	}
 
 	opts.addNodeFlag(cmd)
+	cmd.Flags().Bool("verbose", false, "show details, such as the records that wait")
 	return cmd
 }
 

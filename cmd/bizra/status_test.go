@@ -140,10 +140,10 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		},
 		"records are refused": {
 			func(s *install.Status) { s.Refused = 2 },
-			"2 records that the ledger does not have in full; `bizra hook status` says where",
+			"2 records that the ledger does not have in full; `bizra status --verbose` says where",
 		},
 		"calls need an approval": {
-			func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approvals`",
+			func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approve`",
 		},
 	} {
 		s := &install.Status{

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,7 +20,7 @@ func guesses() map[string]string {
 		"sim|simulate|simulator|simulation": "the simulator is a program of its own: `bizra-sim --nodes 10000`",
 		"deny|reject|refuse":                "`bizra approve ID --deny` denies a call that waits",
 		"allow|accept|grant":                "`bizra approve ID` allows a call that waits",
-		"pending|waiting":                   "`bizra approvals` lists the calls that wait",
+		"pending|waiting":                   "`bizra approve` lists the calls that wait",
 		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a cluster to try, " +
 			"and `bizra node` runs one node",
 		"stop|uninstall":         "`bizra down` stops guarding your agents",
@@ -31,22 +32,67 @@ func guesses() map[string]string {
 		"ui|web|dashboard|browse":          "`bizra open` shows the web UI in a browser",
 		"observe|enforce": "`bizra hook mode observe` denies nothing, " +
 			"and `bizra hook mode enforce` denies again",
-		"rules|policy":              "`bizra constitution` has the commands for the rules",
-		"health|info":               "`bizra status` shows the state, and `bizra doctor` looks for faults",
-		"nodes|members":             "`bizra region nodes` lists the nodes",
-		"demo|cluster":              "`bizra dev` starts a cluster on this machine",
-		"send|prove|proof":          "`bizra submit` signs and submits proofs",
-		"key|keys":                  "`bizra keygen` creates a key",
-		"federation join":           "`bizra node --join` joins a federation as a member",
-		"agent add":                 "`bizra agent register` adds an agent",
-		"agent remove|agent delete": "`bizra agent revoke` removes an agent",
-		"region list|region status|region show|voter list": "`bizra status` lists the voters and the regions",
+		"rules|policy":                          "`bizra constitution` has the commands for the rules",
+		"health|info":                           "`bizra status` shows the state, and `bizra doctor` looks for faults",
+		"nodes|members":                         "`bizra region nodes` lists the nodes",
+		"demo|cluster":                          "`bizra dev` starts a cluster on this machine",
+		"send|prove|proof":                      "`bizra submit` signs and submits proofs",
+		"key|keys":                              "`bizra keygen` creates a key",
+		"federation join":                       "`bizra node --join` joins a federation as a member",
+		"agent add":                             "`bizra agent register` adds an agent",
+		"agent remove|agent delete":             "`bizra agent revoke` removes an agent",
+		"region list|region status|region show": "`bizra status` lists the voters and the regions",
+	}
+}
+
+// renamed returns the commands that took the place of earlier ones, both without "bizra".
+func renamed() map[string]string {
+	return map[string]string{
+		"approvals":            "approve",
+		"audit":                "ledger audit",
+		"backup":               "ledger backup",
+		"child":                "federation child",
+		"config":               "node --print-config",
+		"config check":         "node --check-config --config FILE",
+		"constitution default": "constitution show --default",
+		"constitution explain": "check --proof FILE",
+		"constitution lint":    "constitution test",
+		"constitution use":     "constitution apply",
+		"events":               "ledger watch",
+		"federation amend":     "federation propose",
+		"federation status":    "federation show",
+		"fsck":                 "ledger audit --data-dir DIR",
+		"hook open":            "log show ID --match FILE",
+		"hook status":          "status --verbose",
+		"log agents":           "agent list --calls",
+		"market issue":         "market buy RESOURCE UNITS",
+		"market reassess":      "market reprice",
+		"models why":           "models explain",
+		"pattern elevate":      "pattern publish",
+		"peers":                "region nodes",
+		"restore":              "ledger restore",
+		"session history":      "session show",
+		"text":                 "log show DIGEST --texts",
+		"text erase":           "ledger erase",
+		"voter":                "region",
+		"voter add":            "region promote",
+		"voter remove":         "region remove",
+		"voter replace":        "region replace",
+		"voter transfer":       "region transfer-leader",
 	}
 }
 
 // instead suggests what to run instead of a subcommand that does not exist, or returns "".
 func instead(c *cobra.Command, args []string) string {
 	typed := strings.TrimPrefix(c.CommandPath()+" "+args[0], "bizra ")
+	successor := renamed()[typed]
+	if len(args) > 1 {
+		successor = cmp.Or(renamed()[typed+" "+args[1]], successor)
+	}
+	if successor != "" {
+		return "; use `bizra " + successor + "`"
+	}
+
 	for names, advice := range guesses() {
 		if slices.Contains(strings.Split(names, "|"), typed) {
 			if len(args) > 1 {
@@ -72,7 +118,7 @@ func didYouMean(c *cobra.Command, name string) string {
 	return ""
 }
 
-// commandsNamed returns the commands below c that have a name, such as `bizra federation invite` for "invite".
+// commandsNamed returns the commands below c that have a name, such as `bizra ledger erase` for "erase".
 func commandsNamed(c *cobra.Command, name string) (paths []string) {
 	for _, sub := range c.Commands() {
 		if sub.Name() == name && !sub.Hidden {
@@ -89,8 +135,6 @@ func lookalikes() map[string]string {
 		"join": "To run a node in a peer network, use `bizra node --join MULTIADDR`.",
 		"node": "`bizra node --join MULTIADDR` runs a peer. " +
 			"To only send your agents' records to a region, use `bizra join MULTIADDR`.",
-		"open":               "To check a text against a digest in a proof, use `bizra hook open`.",
-		"hook open":          "To see the web UI in a browser, use `bizra open`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
 		"federation approve": "To approve a call of an agent, use `bizra approve`.",
 		"token":              "To create a token with a role, for nodes with --tokens, use `bizra token add`.",
@@ -117,7 +161,7 @@ func tellApart(root *cobra.Command) {
 
 		c.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 			if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
-				return usagef("%w\n%s", err, other)
+				return usagef("%w\n%s", flagError(cmd, err), other)
 			}
 			return flagError(cmd, err)
 		})

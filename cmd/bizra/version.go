@@ -38,6 +38,7 @@ type aboutProgram struct {
 func newVersionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
+		Hidden:  true,
 		Short:   "Print the version of the program and its system, for bug reports",
 		Args:    takes(),
 		Example: "  bizra version --json",

@@ -194,7 +194,7 @@ func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterCh
 		note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", named.Leaves)
 		note(cmd,
 			"Its key can still read the ledger. Retire it, and propose the new document:\n"+
-				"  bizra federation amend federation.json --region %s --retire-node %s --out next.json",
+				"  bizra federation propose --from federation.json --region %s --retire-node %s --out next.json",
 			status.Region, change.Leaves)
 	}
 

@@ -19,6 +19,7 @@ type Case struct {
 	File    string // slash-separated, within the folder
 	Line    int
 	Name    string
+	Command string // a shell command in place of Effects, which the caller must then find and set
 	Effects []effect.Effect
 	Expect  effect.Verdict
 	Rule    string // the rule that should decide; "" means any
@@ -73,8 +74,8 @@ func (c *Constitution) Unused(results []Result) []string {
 var errNoCases = errors.New("no cases found: put them into files named *.yaml or *.yml")
 
 // ReadCases reads all files *.yaml and *.yml of a file system, sorted by name. Each file has a list of cases with the
-// fields name, expect (allow, ask or deny), effects and, optionally, rule. It is an error if there are no cases. The
-// error is [Problems] if a file has faults.
+// fields name, expect (allow, ask or deny), effects or command and, optionally, rule. It is an error if there are no
+// cases. The error is [Problems] if a file has faults.
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -129,13 +130,13 @@ func parseCases(data []byte) ([]Case, Problems) {
 	elems := parser.sequence(root, "", CasesMax)
 	cases := make([]Case, 0, len(elems))
 	for i, e := range elems {
-		m := parser.mapping(e, fmt.Sprintf("[%d]", i), "name", "expect", "rule", "effects")
+		m := parser.mapping(e, fmt.Sprintf("[%d]", i), "name", "expect", "rule", "effects", "command")
 		if m == nil {
 			continue
 		}
 
 		c := Case{Line: e.at.line}
-		m.required("name", "expect", "effects")
+		m.required("name", "expect")
 		m.text("name", &c.Name, MessageBytesMax)
 		m.text("rule", &c.Rule, NameBytesMax)
 		var expect string
@@ -152,11 +153,23 @@ func parseCases(data []byte) ([]Case, Problems) {
 			parser.fault(m.get("rule"), m.field("rule"), "no rule allows a call: leave the field out")
 		}
 
-		c.Effects = m.effects()
+		c.Command, c.Effects = m.call()
 		cases = append(cases, c)
 	}
 
 	return cases, parser.problems
+}
+
+// call returns what a case is about: a command, or else effects.
+func (m *mapping) call() (command string, effects []effect.Effect) {
+	m.text("command", &command, DocumentBytesMax)
+	effects = m.effects()
+	if command == "" {
+		m.required("effects")
+	} else if len(effects) > 0 {
+		m.r.fault(m.get("effects"), m.field("effects"), "a case has a command or effects, not both")
+	}
+	return command, effects
 }
 
 func (m *mapping) effects() []effect.Effect {

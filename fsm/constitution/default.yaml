@@ -1,7 +1,7 @@
 # The default constitution: what a proof must reach, and what agents may do.
 #
 # To add rules of your own, write them into a file that begins with `version: 3` and `extends: default`.
-# To remove rules, edit a copy of this file. Check the file with `bizra constitution lint` and `test`, and put
+# To remove rules, edit a copy of this file. Check the file with `bizra constitution test`, and put
 # it in force with `bizra constitution apply`; for several regions, see `bizra federation propose`.
 #
 # Every proof carries the hash of the constitution in force. Spacing, comments and the order of members do not

@@ -165,7 +165,7 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 		return fmt.Errorf("log_key and cosign_key can only be changed together")
 	case !slices.Equal(next.FormerLogKeys, former):
 		return fmt.Errorf("former_log_keys must have the log keys that the region had before; " +
-			"`bizra federation amend --new-keys` adds them")
+			"`bizra federation propose --new-keys` adds them")
 	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
 		return fmt.Errorf("the founding voters cannot be changed: `bizra region` changes who votes, in the ledger")
 	case len(next.Retired) < len(r.Retired) || !slices.Equal(next.Retired[:len(r.Retired)], r.Retired):

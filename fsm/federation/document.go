@@ -423,7 +423,7 @@ func (d *Document) checkRegions() error {
 	hasPrevious := d.Previous != [32]byte{}
 	if hasPrevious != (d.Version > 1) {
 		return fmt.Errorf("federation document: version %d: "+
-			"every version but the first names the digest of the one before in previous; `bizra federation amend` makes it",
+			"every version but the first names the digest of the one before in previous; `bizra federation propose` makes it",
 			d.Version)
 	}
 	if d.LastRemoval > d.Version {

@@ -62,7 +62,7 @@ var sentences = map[string]string{
 	ReasonConsent:   "A key in the proof has not signed its consent; every key that a newcomer brings must sign.",
 	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
 	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
-		"use `bizra access accept` or `bizra federation amend`.",
+		"use `bizra access accept` or `bizra federation propose`.",
 	ReasonVotes:      "This node is a voter; `bizra voter remove` ends its vote and its access.",
 	ReasonPrefix:     "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
 	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),

@@ -11,23 +11,25 @@ import (
 )
 
 // allowed lists the bizra commands that agents may run, with their sub-commands. nil means all. A new command is denied
-// until it is listed here. memory, text and bundle --texts are left out: they read with the person's rights, so they
+// until it is listed here. memory, --texts and --match are left out: they read with the person's rights, so they
 // reach the memories of every project.
 var allowed = map[string][]string{
 	// These only read.
-	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "log": nil, "approvals": nil,
+	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "log": nil,
 	"check": nil, "doctor": nil,
-	"replay": nil, "bundle": nil, "verify": nil, "config": {"", "check", "example"},
-	"hook":         {"", "status", "test", "flush"},
-	"constitution": {"", "default", "explain", "lint", "test"},
-	"federation":   {"", "show", "status"},
+	"replay": nil, "bundle": nil, "verify": nil,
+	"hook":         {"", "test", "flush", "status"},
+	"constitution": {"", "show", "test", "lint"},
+	"federation":   {"", "show"},
 	"market":       {"", "epochs", "holders", "licenses", "show"},
 	"agent":        {"", "list", "show"},
 	"ledger":       {"", "audit", "watch"},
 	"region":       {"", "nodes"},
-	"models":       {"", "explain"},
+	"models":       {"", "explain", "list"},
 	"pattern":      {"", "list", "show"},
-	"session":      {"", "history", "list", "show", "open", "step"},
+	"session":      {"", "list", "show", "open", "step"},
+	// These only name the command to use instead, like hook status and constitution lint.
+	"approvals": nil, "peers": nil, "events": nil, "audit": nil,
 	// These, and the last two of session, work with keys and homes of their own. Developers of agents need them.
 	"dev": nil, "node": nil, "submit": nil, "keygen": nil,
 }
@@ -42,7 +44,7 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	subs, listed := allowed[words[0]]
 	// An option that names a key is enough to sign, because an SSH agent may have the key.
 	signs := anyHasPrefix(args, "--operator-key", "--approver-key")
-	exportsTexts := words[0] == "bundle" && anyHasPrefix(args, "--texts")
+	exportsTexts := match.In(words[0], "bundle", "log") && anyHasPrefix(args, "--texts", "--match")
 	installs := (words[0] == "up" && len(args) == 2) || (words[0] == "hook" && words[1] == "install")
 	listsChildren := words == [3]string{"federation", "child", "list"}
 	isUnknown := mark.Has(words[0]) || (listed && mark.Has(words[1]))

@@ -72,7 +72,7 @@ func NewOptions() *Options {
 	opts := &Options{Note: func(string, ...any) {}, flags: flags}
 	flags.SortFlags = false
 	flags.StringVar(&opts.file, "config", "",
-		"configuration file; the command line and the environment override it (\"bizra config example\")")
+		"configuration file; the command line and the environment override it (\"bizra node --print-config\")")
 	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
 	flags.StringVar(&opts.homeFrom, "data-dir-from", "",
 		"folder to copy into the home if the home is empty, such as a mounted secret")

@@ -251,7 +251,7 @@ func (o *Options) Settle() (*Options, error) {
 	all := slices.Concat(o.given(), settingsOfEnvironment(os.Getenv))
 	o.noteStrayVariables(os.Environ())
 	if o.flags.Changed("config") {
-		text, err := read(o.file, settingsBytesMax, "configuration file", "`bizra config example` prints one")
+		text, err := read(o.file, settingsBytesMax, "configuration file", "`bizra node --print-config` prints one")
 		if err != nil {
 			return nil, err
 		}
@@ -277,7 +277,7 @@ func (o *Options) Settle() (*Options, error) {
 func Example() string {
 	var b strings.Builder
 	b.WriteString("# Configuration of `bizra node --config FILE`. " +
-		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra config check FILE` checks it. " +
+		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra node --check-config --config FILE` checks it. " +
 		"SIGHUP reads `log-level`, `reader`, `oidc-role` and the file of `tokens` again; " +
 		"for other changes, restart the node.\n")
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {

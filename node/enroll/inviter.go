@@ -118,7 +118,7 @@ func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []by
 	}
 	if inv.Node != (federation.Key{}) {
 		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, "+
-			"the operator must also shut that node out: `bizra federation amend --retire-node %v`",
+			"the operator must also shut that node out: `bizra federation propose --retire-node %v`",
 			askOperator, p2p.PeerID(inv.Node))
 	}
 

@@ -46,7 +46,7 @@ func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, "+
-				"or from the folder in which `bizra federation amend --new-keys` wrote it",
+				"or from the folder in which `bizra federation propose --new-keys` wrote it",
 				path, fs.ErrNotExist)
 		}
 		if err != nil {

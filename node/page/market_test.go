@@ -21,7 +21,7 @@ import (
 func TestMarketPage(t *testing.T) {
 	check.E2E(t)
 
-	expectWords(t, newSite(t, nil).get("/market", http.StatusOK), "This region has no market", "bizra federation amend")
+	expectWords(t, newSite(t, nil).get("/market", http.StatusOK), "This region has no market", "bizra federation propose")
 
 	s, n, c := regionSite(t, func(d *federation.Document) {
 		r := &market.Rules{Supply: 1_000_000 * market.Credit}
@@ -55,7 +55,7 @@ func TestMarketPage(t *testing.T) {
 			}
 		}
 	}
-	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market issue gpu 1", "The limit has denied no trade")
+	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market buy gpu 1", "The limit has denied no trade")
 
 	for range 24 {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])

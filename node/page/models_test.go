@@ -43,7 +43,7 @@ func TestModelsPage(t *testing.T) {
 			}, nil
 		}
 	})
-	expectWords(t, s.get("/models", http.StatusOK), "No model has answered through bizra yet", "bizra models", "llama up It has had no call yet",
+	expectWords(t, s.get("/models", http.StatusOK), "No model has answered through bizra yet", "bizra models list", "llama up It has had no call yet",
 		"Pool a provider, or another node: no backend", "Nothing was spent", "No answer was audited")
 
 	head := a.open("chat")

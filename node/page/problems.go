@@ -146,7 +146,7 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		list = append(list, Problem{
 			thisWeek, name + " no longer votes, but its key is not retired",
 			"Whoever has it reads the ledgers of all regions.",
-			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name +
+			"Run `bizra federation propose --from federation.json --region " + s.Region + " --retire-node " + name +
 				" --out next.json`, and propose that document.",
 		})
 	}
@@ -271,7 +271,7 @@ func (s *regionView) federationProblems() (list []Problem) {
 		add(today, "All other regions refuse "+s.Node,
 			"They have removed region "+s.Region+", or do not know this node yet. Its calls are recorded, "+
 				"but not attested.",
-			"Ask their operators whether `bizra federation status` lists region "+s.Region+".")
+			"Ask their operators whether `bizra federation show` lists region "+s.Region+".")
 		return list
 	}
 

@@ -159,7 +159,7 @@ func (m *Manager) projectOfStanding(a *client.Approval) string {
 // EndStanding ends a standing approval for all agents. Their keys sign, so no passphrase is needed. If the region does
 // not answer, the hook no longer uses the approval, but the region still has it.
 func (m *Manager) EndStanding(ctx context.Context, id string) (err error) {
-	unknown := fmt.Errorf("no standing approval has the id %.70q: `bizra approvals --always` lists them", id)
+	unknown := fmt.Errorf("no standing approval has the id %.70q: `bizra approve --always` lists them", id)
 	if len(id) < StandingIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return unknown
 	}

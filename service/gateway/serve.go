@@ -92,7 +92,7 @@ func reportState(file, reported, address, problem string) string {
 	return reported
 }
 
-// address returns where the gateway must listen, or "". If models.yaml has a fault, `bizra models` shows it.
+// address returns where the gateway must listen, or "". If models.yaml has a fault, `bizra models list` shows it.
 func (g *gateway) address() string {
 	if files, _ := os.ReadDir(filepath.Join(g.governor.Dir, dirTokens)); len(files) > 0 {
 		if c, err := g.governor.Models(); err == nil {

@@ -37,7 +37,7 @@ func WaitingCall(h *govern.Governor, id string) (*approval.Request, error) {
 
 	attempt, err := calllog.Find(h, func(r *store.LogLine) bool { return r.ID == id })
 	if attempt == nil {
-		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approvals` lists the waiting calls", missing))
+		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approve` lists the waiting calls", missing))
 	}
 	if w, err = h.Approvals().WaitingCall(attempt.Waiting); err != nil {
 		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, format.Shell(id))

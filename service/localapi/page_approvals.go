@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/service/govern"
 )
 
-// pageApprovals lets users list and approve calls on the page, like `bizra approvals` and `bizra approve`.
+// pageApprovals lets users list and approve calls on the page, like `bizra approve` and `bizra approve`.
 type pageApprovals struct {
 	home      *govern.Governor
 	userAgent string

@@ -129,7 +129,7 @@ func (r *Registry) Route(ctx context.Context, api, model string) ([]Target, erro
 		if down {
 			return nil, fmt.Errorf("no backend of the alias %s can answer: %s", model, strings.Join(reasons, "; "))
 		}
-		return nil, fmt.Errorf("%w in the alias %s: %s; see `bizra models`",
+		return nil, fmt.Errorf("%w in the alias %s: %s; see `bizra models list`",
 			ErrUnknownModel, model, strings.Join(reasons, "; "))
 	}
 
@@ -366,6 +366,6 @@ func (r *Registry) unknown(ctx context.Context, c *Config, model string) error {
 			ErrUnknownModel, model)
 	}
 
-	return fmt.Errorf("%w %.80q: the known ones are %.1000s%s; see `bizra models`",
+	return fmt.Errorf("%w %.80q: the known ones are %.1000s%s; see `bizra models list`",
 		ErrUnknownModel, model, cmp.Or(strings.Join(known, ", "), "none"), down)
 }

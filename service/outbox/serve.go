@@ -168,7 +168,7 @@ func (o *Outbox) wakeService() {
 }
 
 // SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
-// left; `bizra hook status` shows them.
+// left; `bizra status --verbose` shows them.
 func (o *Outbox) SubmitNow(ctx context.Context) error {
 	if o.Served.Load() {
 		periodic.Wake(o.wake)

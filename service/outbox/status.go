@@ -64,7 +64,7 @@ func (o *Outbox) Agents(former string) ([]string, error) {
 }
 
 // HeldBack returns a message if the region accepts the next record only later, for example because the agent's quota is
-// used up. Otherwise it returns "". `bizra hook status` also shows errors and short waits.
+// used up. Otherwise it returns "". `bizra status --verbose` also shows errors and short waits.
 func (o *Outbox) HeldBack() string {
 	var pauses map[string]store.Pause
 	var items int

@@ -122,7 +122,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
 		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. "+
-			"Get one with `bizra market issue inference 1 %s`. "+
+			"Get one with `bizra market buy inference 1 %s`. "+
 			"If no unit is free, choose from `bizra market licenses --resource inference`, and run `bizra market buy LICENSE %[2]s`. "+
 			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
@@ -179,7 +179,7 @@ func (p *Provider) takeUnit(licenses []*client.License) (taken *client.License, 
 		case <-limit:
 			return nil, refuse(http.StatusTooManyRequests, "all units of the licenses of %s are in use, "+
 				"and a unit is one request at a time: "+
-				"wait for an answer, or get more units with `bizra market issue inference`", licenses[0].Owner)
+				"wait for an answer, or get more units with `bizra market buy inference`", licenses[0].Owner)
 		}
 	}
 }

@@ -161,7 +161,7 @@ func (f *fixture) expect(body string, status int, want string) (*Call, []byte) {
 func TestWhoMayUseASharedModel(t *testing.T) {
 	check.E2E(t)
 
-	const buy = "bizra market issue inference 1 --price 1 --key /keys/ada.key --agent-id ada"
+	const buy = "bizra market buy inference 1 --price 1 --key /keys/ada.key --agent-id ada"
 	for name, c := range map[string]struct {
 		change func(*region)
 		status int

@@ -33,7 +33,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		t.Fatal(err)
 	}
 	second := filepath.Join(r.Dir, "second.json")
-	r.MustBizra("federation", "amend", r.Document, "--constitution", policy, "--out", second)
+	r.MustBizra("federation", "propose", "--from", r.Document, "--constitution", policy, "--out", second)
 	hash := r.policyHash(policy)
 
 	leader := r.Leader()
@@ -86,12 +86,12 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		if got, err := os.ReadFile(filepath.Join(n.Home, "federation.json")); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has another document in its home: %v", n.Name, err)
 		}
-		r.MustBizra("fsck", "--data-dir", n.Home)
+		r.MustBizra("ledger", "audit", "--data-dir", n.Home)
 	}
 }
 
 // policyHash returns the policy hash of a constitution's file.
 func (r *Region) policyHash(path string) string {
-	_, hash, _ := strings.Cut(r.MustBizra("constitution", "lint", path), "policy hash ")
+	_, hash, _ := strings.Cut(r.MustBizra("constitution", "test", path), "policy hash ")
 	return hash[:64]
 }

@@ -119,7 +119,7 @@ func (u *user) waits(command string) string {
 		u.t.Fatalf("%s is answered %s, want that it waits", command, answer)
 	}
 	var all []struct{ ID string }
-	if err := json.Unmarshal([]byte(u.must("approvals", "--json")), &all); err != nil || len(all) != 1 {
+	if err := json.Unmarshal([]byte(u.must("approve", "--json")), &all); err != nil || len(all) != 1 {
 		u.t.Fatalf("the calls %+v wait (%v), want one", all, err)
 	}
 	return all[0].ID
@@ -147,7 +147,7 @@ func TestApproveAlways(t *testing.T) {
 		t.Errorf("the call is shown as:\n%s", shown)
 	}
 
-	_, first, _ := strings.Cut(u.must("approvals", "--always"), "\n")
+	_, first, _ := strings.Cut(u.must("approve", "--always"), "\n")
 	u.must("approve", "--end", strings.Fields(first)[0])
 	if u.passes("git push --no-verify") {
 		t.Error("the call passes after the end of the standing approval")
@@ -219,11 +219,11 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 		t.Errorf("with a wrong passphrase: exit %d, want 1; the screen:\n%s", code, screen)
 	}
 
-	u.says(0, "^no memory found", "memory")
+	u.says(0, "^no memory found", "memory", "search")
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, add...); code != 0 || !strings.Contains(screen, text) || !strings.Contains(screen, "remembered") {
 		t.Errorf("exit %d, want 0, the text that is signed and that it is stored; the screen:\n%s", code, screen)
 	}
-	u.says(0, "team:shop .*\n +"+text, "memory")
+	u.says(0, "team:shop .*\n +"+text, "memory", "search")
 }
 
 // TestApproveInTheBrowser decides about calls with the requests that a browser sends to `bizra open`.

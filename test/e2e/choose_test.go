@@ -28,7 +28,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	if err := os.WriteFile(policy, []byte("version: 3\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	a.MustBizra("federation", "amend", a.Document, "--constitution", policy, "--out", second)
+	a.MustBizra("federation", "propose", "--from", a.Document, "--constitution", policy, "--out", second)
 	a.MustBizra("federation", "propose", second, "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)
 	digest := fmt.Sprintf("%x", readDocument(t, second).Digest())
 	for _, r := range f[1:3] {
@@ -46,7 +46,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	}
 	recovered(t, "Three regions adopt a new constitution while the fourth is down", time.Since(begun))
 	a.MustBizra("federation", "approve", digest[:8], "--yes", "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP) // a second approval changes nothing
-	if out := a.MustBizra("federation", "status", "--node", a.Voters[0].Ready.HTTP); strings.Count(out, "\n") != 7 {
+	if out := a.MustBizra("federation", "show", "--proposals", "--node", a.Voters[0].Ready.HTTP); strings.Count(out, "\n") != 7 {
 		t.Errorf("the status has not one line for each of four regions:\n%s", out)
 	}
 	agent.Known.PolicyHash = a.policyHash(policy)

@@ -331,7 +331,7 @@ func (d *demo) checkDisks() {
 		v.Stop()
 	}
 
-	if out := d.b.MustBizra("fsck", "--json", "--data-dir", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
+	if out := d.b.MustBizra("ledger", "audit", "--json", "--data-dir", copier.Home, "--mirror", "a"); !strings.Contains(out, ledger.Root) {
 		d.t.Errorf("the mirror in region b is %s, want root %s", out, ledger.Root)
 	}
 	tell("   The %d entries of region a were executed again from each voter's disk, and from the mirror in region b, with one result.", ledger.Size)

@@ -57,7 +57,7 @@ func TestKeysInAToken(t *testing.T) {
 			copyFile(t, public, filepath.Join(v.Home, name))
 		}
 	}
-	r.MustBizra("federation", "amend", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", ada)),
+	r.MustBizra("federation", "propose", "--from", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", ada)),
 		"--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", r.Operator)), "--out", next)
 	r.MustBizra("federation", "propose", next, "--operator-key", r.Operator, "--node", node)
 	certified("keys-in-a-token")

@@ -181,7 +181,7 @@ func checkDisks(t *testing.T, r *Region, voters []*Node, acked []workload.Acked)
 			t.Errorf("%s has %d entries with root %v, %s %d with %v",
 				v.Name, d.size, d.root, voters[0].Name, first.size, first.root)
 		}
-		r.MustBizra("fsck", "--data-dir", v.Home)
+		r.MustBizra("ledger", "audit", "--data-dir", v.Home)
 	}
 }
 

@@ -63,7 +63,7 @@ func TestMember(t *testing.T) {
 		t.Error(err)
 	}
 	m.Stop()
-	r.MustBizra("fsck", "--data-dir", m.Home)
+	r.MustBizra("ledger", "audit", "--data-dir", m.Home)
 }
 
 // linearizable reads a proof through the member that was acknowledged a moment ago.

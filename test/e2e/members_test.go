@@ -71,7 +71,7 @@ func TestRegionsComeAndGo(t *testing.T) {
 
 	began = time.Now()
 	third := filepath.Join(a.Dir, "third.json")
-	a.MustBizra("federation", "amend", second, "--remove-region", "c", "--out", third)
+	a.MustBizra("federation", "propose", "--from", second, "--remove-region", "c", "--out", third)
 	agree(t, a, third, operatorOf(a), operatorOf(b), d)
 	awaitFinality(t, agent, workload.OpenStep("a", "without-c"), Patience, nil)
 	recovered(t, "A lost region is removed, and the others attest without it", time.Since(began))
@@ -101,7 +101,7 @@ func TestRegionFindsAPartner(t *testing.T) {
 	b.node.AwaitReady()
 	awaitFinality(t, agent, workload.OpenStep("a", "with-b"), Patience, nil)
 
-	a.MustBizra("federation", "amend", second, "--remove-region", "b", "--out", third)
+	a.MustBizra("federation", "propose", "--from", second, "--remove-region", "b", "--out", third)
 	approve(t, a, third, operatorOf(a), b)
 	awaitVersion(t, a.Voters[0], 3)
 	ctx, cancel := context.WithTimeout(t.Context(), Patience)
@@ -132,7 +132,7 @@ func TestRegionLeavesWhileAnotherIsDown(t *testing.T) {
 	operators := []operator{operatorOf(a), operatorOf(f[1]), operatorOf(f[2])}
 	without := func(document, region string) string {
 		next := filepath.Join(a.Dir, "without-"+region+".json")
-		a.MustBizra("federation", "amend", document, "--remove-region", region, "--out", next)
+		a.MustBizra("federation", "propose", "--from", document, "--remove-region", region, "--out", next)
 		return next
 	}
 

@@ -226,7 +226,7 @@ func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
 	u.up()
 	u.must("memory", "add", "The tests need Postgres.")
 	Await(t, "wait until a search without a common word finds the memory", func(context.Context) error {
-		if out := u.must("memory", "database"); !strings.Contains(out, "Postgres") {
+		if out := u.must("memory", "search", "database"); !strings.Contains(out, "Postgres") {
 			return errors.New(out)
 		}
 		return nil

@@ -101,7 +101,7 @@ func TestPoolOfPeers(t *testing.T) {
 	}
 	provider, consumer := poolUser(t, r, "bob"), poolUser(t, r, "ada")
 	provider.says(0, "^added here$", "models", "add", model.start(t, 0), "--name", "here", "--yes")
-	provider.says(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models")
+	provider.says(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models", "list")
 	printed := ""
 	for out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0"); !strings.Contains(printed, "weights:"); {
 		line, err := out.ReadString('\n')
@@ -141,7 +141,7 @@ func TestPoolOfPeers(t *testing.T) {
 	}
 	call := consumer.awaitAnswer(proof)
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
-	consumer.says(0, `^pool +bob +up +m `, "models")
+	consumer.says(0, `^pool +bob +up +m `, "models", "list")
 	checkAudits(t, consumer, model, proof)
 	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
@@ -171,13 +171,13 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 	t.Helper()
 	shown := u.must("log", "show", proof)
 	for name, right := range files {
-		args := strings.Fields(regexp.MustCompile(`hook open \w+ --digest \w+ < ` + name).FindString(shown))
+		args := strings.Fields(regexp.MustCompile(`log show \w+ --match ` + name).FindString(shown))
 		if len(args) == 0 {
 			t.Fatalf("there is no command for %s in\n%s", name, shown)
 		}
 
 		for _, text := range []string{right, strings.NewReplacer("France", "Spain", "Paris", "Madrid").Replace(right)} {
-			c := u.command(t.Context(), u.program, args[:len(args)-2]...)
+			c := u.command(t.Context(), u.program, append(args[:len(args)-1], "-")...)
 			c.Stdin = strings.NewReader(text)
 			if out, err := c.CombinedOutput(); (err == nil) != (text == right) {
 				t.Errorf("bizra %v with %.200q: %v, %s; want that only the right text passes", args, text, err, out)

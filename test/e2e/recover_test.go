@@ -67,7 +67,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	r.MustBizra("verify", bundle, "--federation", old)
 	now := filepath.Join(survivor.Home, "federation.json")
 	checkGeneration(t, r, survivor, now, record.Acked()[3], record.Acked()[record.Len()-1])
-	r.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", now, "--data-dir", filepath.Join(r.Dir, "audit"))
+	r.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", now, "--progress-dir", filepath.Join(r.Dir, "audit"))
 	checkDisks(t, r, voters, record.Acked())
 
 	// Recover again, this time from a voter that was added.
@@ -245,5 +245,5 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	awaitFinality(t, a.Agent("buyer", &workload.Record{}, a.Voters...), workload.OpenStep("a", "with-c"), Patience, nil)
 	recovered(t, "The other regions readmit it, and it continues its ledger", time.Since(began))
 	checkGeneration(t, c, survivor, next, before[0], record.Acked()[record.Len()-1])
-	c.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", next, "--data-dir", filepath.Join(c.Dir, "audit"))
+	c.MustBizra("ledger", "audit", "--node", survivor.Ready.HTTP, "--federation", next, "--progress-dir", filepath.Join(c.Dir, "audit"))
 }

@@ -149,7 +149,7 @@ func killAt(t *testing.T, n *Node, m moment) bool {
 // not be reported as damage.
 func checkHalfway(t *testing.T, r *Region, n *Node, m moment) {
 	t.Helper()
-	out, errOut, code := r.Bizra("fsck", "--data-dir", n.Home)
+	out, errOut, code := r.Bizra("ledger", "audit", "--data-dir", n.Home)
 	if m.finished && (code == 0 || !strings.Contains(errOut, "start its node once")) || !m.finished && code != 0 {
 		t.Errorf("killed when %s, fsck says (exit code %d):\n%s%s", m.name, code, out, errOut)
 	}

@@ -113,7 +113,7 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 		if _, err := io.Copy(io.Discard, stream.Body); err != nil || stream.StatusCode != http.StatusOK { // returns when the stream ends
 			t.Errorf("after %s, bob's stream has %s and ends with %v", what, stream.Status, err)
 		}
-		if _, _, code := r.Bizra("config", "check", settings); code != 1 { // the unit's ExecReload runs it
+		if _, _, code := r.Bizra("node", "--check-config", "--config", settings); code != 1 { // the unit's ExecReload runs it
 			t.Errorf("after %s, `config check` ends with %d", what, code)
 		}
 	}

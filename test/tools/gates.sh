@@ -76,9 +76,9 @@ for owner in a b c d e; do
 	bizra keygen --out $owner.key
 	bizra agent register --operator-key gini/operators/gini.key --owner $owner --agent $owner=$owner.key
 	bizra market pay $owner 1000 --operator-key gini/operators/gini.key
-	bizra market issue gpu 1 --price 20 --key $owner.key --agent-id $owner
+	bizra market buy gpu 1 --price 20 --key $owner.key --agent-id $owner
 done >/dev/null
-while bizra market issue gpu 1 --price 5 --key a.key --agent-id a >receipts 2>&1; do :; done
+while bizra market buy gpu 1 --price 5 --key a.key --agent-id a >receipts 2>&1; do :; done
 gini=$(bizra market show --json | jq .gini_ppm)
 echo "Gini: $gini millionths after one owner bought all that it could; the gate is 350000"
 ((gini <= 350000)) || fail "the market is too unequal"

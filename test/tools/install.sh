@@ -1,9 +1,13 @@
 #!/usr/bin/env bash
 # Copies the programs from bin/ to a folder on the PATH, or removes them there.
-# usage: test/tools/install.sh install|uninstall [FOLDER]
+# usage: test/tools/install.sh install|install-lake|uninstall [FOLDER]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-programs=(bizra bizra-sim bizra-hook bizra-guard bizra-lake)
+programs=(bizra bizra-sim bizra-hook bizra-guard)
+case $1 in
+install-lake) programs=(bizra-lake) ;;
+uninstall) programs+=(bizra-lake) ;;
+esac
 
 on_path() { [[ :$PATH: == *":$1:"* || :$PATH: == *":$1/:"* ]]; }
 
@@ -28,7 +32,7 @@ fi
 mkdir -p "$folder"
 install -m 755 "${programs[@]/#/bin/}" "$folder"
 echo "Installed in $folder: ${programs[*]}"
-if ! [ "$(command -v bizra)" -ef "$folder/bizra" ]; then
+if ! [ "$(command -v "${programs[0]}")" -ef "$folder/${programs[0]}" ]; then
 	echo "Your shell does not find them yet. Run this in each terminal, or add it to your shell's profile:"
 	echo "  export PATH=\"$folder:\$PATH\""
 fi

@@ -9,6 +9,6 @@ dist-files/bizra man dist-files/man
 for shell in bash zsh fish; do
 	dist-files/bizra completion "$shell" >"dist-files/completions/bizra.$shell"
 done
-dist-files/bizra config example >dist-files/node.yaml
-dist-files/bizra config check dist-files/node.yaml
+dist-files/bizra node --print-config >dist-files/node.yaml
+dist-files/bizra node --check-config --config dist-files/node.yaml
 rm dist-files/bizra

@@ -31,7 +31,7 @@ accessSecret: ""
 # The chart requires both tokens or logins, and encryption. This allows a region without them. Every pod that the network policy admits can then read its state.
 insecureHTTP: false
 
-# More options of `bizra node`, such as {reader: [PUBLIC-KEY], min-free: 1024}. `bizra config example` lists them.
+# More options of `bizra node`, such as {reader: [PUBLIC-KEY], min-free: 1024}. `bizra node --print-config` lists them.
 settings: {}
 
 storage:

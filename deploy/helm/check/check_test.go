@@ -255,7 +255,7 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// TestConfiguration prints the configuration of the nodes, for `bizra config check`.
+// TestConfiguration prints the configuration of the nodes, for `bizra node --check-config`.
 func TestConfiguration(t *testing.T) {
 	for _, values := range []string{"", "tlsSecret: tls\nsettings: {min-free: 100}"} {
 		if m, ok := render(t, values)["ConfigMap acme"].(*corev1.ConfigMap); !ok || !strings.Contains(m.Data["node.yaml"], "http: 0.0.0.0:8420\n") {

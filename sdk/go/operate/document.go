@@ -41,7 +41,7 @@ func Proposed(ctx context.Context, c *client.Client, digits string) (*federation
 	})
 	if len(found) == 0 {
 		return nil, usage.Errorf("this node knows no proposed document whose digest begins with %q: "+
-			"`bizra federation status` lists them, and a new one arrives within seconds", digits)
+			"`bizra federation show` lists them, and a new one arrives within seconds", digits)
 	}
 	if len(found) > 1 {
 		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits",

@@ -58,7 +58,7 @@ func (s *service) path(name string) string { return filepath.Join(s.home, ".bizr
 // start runs `bizra up`. It bootstraps the region beforehand, because a later change of the quotas would need a
 // passphrase.
 func (s *service) start(ctx context.Context) error {
-	law, err := s.bizra(ctx, "constitution", "default")
+	law, err := s.bizra(ctx, "constitution", "show", "--default")
 	if err != nil {
 		return err
 	}

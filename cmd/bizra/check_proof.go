@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/gate"
@@ -15,34 +16,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/userfile"
 )
-
-type constitutionExplainOptions struct {
-	scoreOptions
-}
-
-func newConstitutionExplainCommand() *cobra.Command {
-	opts := &constitutionExplainOptions{}
-	cmd := &cobra.Command{
-		Use:   "explain FILE|- PROOF",
-		Short: "Show what a constitution decides about a proof, and what would pass",
-		Args:  takes("a constitution", "a proof"),
-		Long: `explain judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of
---ihsan and --snr. It shows the claimed scores, the policy hash, the rule that matches an effect of the proof, and the
-four scores, and says what would make the proof pass.
-
-It does not ask a region. So it does not check whether the agent is registered, whether the session has the state that
-the proof names, or whether a person approved the call.
-
-The exit code is 3 if the constitution denies the proof.`,
-		Example: `  bizra constitution explain policy.yaml proof.json
-  bizra constitution explain policy.yaml payload.json --snr 0.97 --json
-  bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
-		RunE: opts.run,
-	}
-
-	opts.addScoreFlags(cmd)
-	return cmd
-}
 
 // shownDecision is the verdict in the output of --json.
 type shownDecision struct {
@@ -58,24 +31,38 @@ type shownDecision struct {
 	ToPass     []string             `json:"to_pass"`
 }
 
-func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) error {
-	if args[0] == "-" && args[1] == "-" {
+// constitutionForProof returns the constitution in --constitution, or the one in force at the node.
+func (opts *checkOptions) constitutionForProof(cmd *cobra.Command) (*constitution.Constitution, error) {
+	if opts.constitution != "" {
+		return readConstitution(cmd, opts.constitution)
+	}
+
+	_, doc, err := opts.dialForDocument(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("read the constitution in force (with --constitution FILE, no node is needed): %w", err)
+	}
+	return &doc.Constitution, nil
+}
+
+// checkProof shows what a constitution decides about the proof in --proof, and what would pass.
+func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
+	if opts.constitution == "-" && opts.proof == "-" {
 		return usagef("only one of the two, the constitution or the proof, can come from standard input")
 	}
 
-	chosen, err := readConstitution(cmd, args[0])
+	chosen, err := opts.constitutionForProof(cmd)
 	if err != nil {
 		return err
 	}
 
-	action, data, claims, err := opts.readProof(cmd, args[1])
+	action, data, claims, err := opts.readProof(cmd, opts.proof)
 	if err != nil {
 		return err
 	}
 
 	decision, err := gate.Predict(chosen, action, data, claims)
 	if err != nil {
-		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errDenied, err)
+		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, errDenied, err)
 	}
 
 	shown := shownDecision{
@@ -103,7 +90,7 @@ func (opts *constitutionExplainOptions) run(cmd *cobra.Command, args []string) e
 }
 
 // readProof reads a signed envelope or a bare payload.
-func (opts *constitutionExplainOptions) readProof(
+func (opts *checkOptions) readProof(
 	cmd *cobra.Command, path string,
 ) (action string, data pci.Value, claims gate.Claims, err error) {
 	text, err := readBounded(cmd, path, detached.SubmissionBytesMax, "proof",
