@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -59,7 +59,7 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 		_, err := voter.Submit(t.Context(), [][]byte{invite.Canonical()})
 		return err == nil
 	})
-	if err := enroll.Run(t.Context(), joined, enroll.Config{Addresses: voter.Addresses(), Pin: &digest, Token: token, NewHost: p2p.NewHost, Log: voter.log}); err != nil {
+	if err := join.Run(t.Context(), joined, join.Config{Addresses: voter.Addresses(), Pin: &digest, Token: token, NewHost: p2p.NewHost, Log: voter.log}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -100,7 +100,7 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start
-			err := enroll.Run(t.Context(), h.Dir, enroll.Config{
+			err := join.Run(t.Context(), h.Dir, join.Config{
 				Addresses: voter.Addresses(),
 				NewHost:   p2p.NewHost,
 				Log:       voter.log,

@@ -34,10 +34,10 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/discover"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
@@ -60,7 +60,7 @@ type Node struct {
 	access    *p2p.Access
 	strangers *p2p.StrangerLimiter
 	peers     *p2p.PeerManager
-	inviter   *enroll.Inviter
+	inviter   *admit.Inviter
 	running   atomic.Bool // Start has made all parts
 	state     *state
 	feed      *follow.Feed
@@ -187,7 +187,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 }
 
 func (n *Node) startHost() (err error) {
-	n.inviter = &enroll.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
+	n.inviter = &admit.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
 	n.access = p2p.NewAccess(p2p.AccessConfig{
 		Region:     n.home.Identity.Region,
 		Raft:       n.roster.RaftPeers,

@@ -35,7 +35,7 @@ type Inviter func(ctx context.Context, from Applicant) (Invitation, error)
 
 // Apply asks the peer that answered [Join] for an invitation to its region, and checks the answer. proof is that of a
 // join token, or nil. If the peer refuses, the error wraps [ErrInvitation].
-func Apply(ctx context.Context, h host.Host, joined *Joined, proof []byte) (Invitation, error) {
+func ApplyForInvitation(ctx context.Context, h host.Host, joined *Joined, proof []byte) (Invitation, error) {
 	var response joinResponse
 	request := &joinRequest{Region: joined.Region, Apply: true, Proof: proof}
 	err := Call(ctx, h, joined.From, ProtocolJoin, request, &response)

@@ -26,10 +26,10 @@ func TestApplicationsAreLimited(t *testing.T) {
 	newPeerManagerFor(t, voter, access, PeerManagerConfig{Inviter: inviter})
 	connect(t, member, voter)
 	joined := &Joined{Document: fed.Document, Region: "a", From: voter.ID()}
-	if _, err := Apply(t.Context(), member, joined, make([]byte, JoinRequestBytesMax)); err == nil {
+	if _, err := ApplyForInvitation(t.Context(), member, joined, make([]byte, JoinRequestBytesMax)); err == nil {
 		t.Error("a request above the size limit was answered")
 	}
-	if _, err := Apply(t.Context(), member, joined, make([]byte, JoinRequestBytesMax-64)); err != nil {
+	if _, err := ApplyForInvitation(t.Context(), member, joined, make([]byte, JoinRequestBytesMax-64)); err != nil {
 		t.Errorf("a request below the size limit: %v", err)
 	}
 
@@ -82,7 +82,7 @@ func TestApplyChecksTheAnswer(t *testing.T) {
 
 	connect(t, member, voter)
 	for name := range answers {
-		_, err := Apply(t.Context(), member, &Joined{Document: fed.Document, Region: "a", From: voter.ID()}, []byte(name))
+		_, err := ApplyForInvitation(t.Context(), member, &Joined{Document: fed.Document, Region: "a", From: voter.ID()}, []byte(name))
 		if !errors.Is(err, ErrInvitation) || strings.ContainsAny(err.Error(), "\x1b\n") {
 			t.Errorf("an answer with %s: %q", name, err)
 		}

@@ -20,8 +20,9 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -29,14 +30,14 @@ import (
 func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
 
 // token announces a join token in region a, and returns the options that use it.
-func (w *World) token(t *testing.T) enroll.Config {
+func (w *World) token(t *testing.T) join.Config {
 	t.Helper()
 	token, digest := fsmtest.Key("token"), w.Fed.Document.Digest()
 	var proof *pci.Envelope
 	w.byOperator("a", func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.MemberInvite, map[string]any{
 			"region": "a", "token": fmt.Sprintf("%x", token.Public()),
-			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(enroll.MembershipDefault).UnixMilli(),
+			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(admit.MembershipDefault).UnixMilli(),
 		}, "")
 	})
 
@@ -44,13 +45,13 @@ func (w *World) token(t *testing.T) enroll.Config {
 		t.Fatal(err)
 	}
 
-	return enroll.Config{
+	return join.Config{
 		Token: token, Pin: &digest, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
-func through(n *Node, cfg enroll.Config) enroll.Config {
+func through(n *Node, cfg join.Config) join.Config {
 	cfg.Addresses = n.Running().Addresses()
 	return cfg
 }
@@ -99,7 +100,7 @@ func TestNodesRaceForAToken(t *testing.T) {
 		errs := make([]error, len(nodes))
 		var racing sync.WaitGroup
 		for i, n := range nodes {
-			racing.Go(func() { errs[i] = enroll.Run(t.Context(), filepath.Join(dir, n.Name()), through(n, cfg)) })
+			racing.Go(func() { errs[i] = join.Run(t.Context(), filepath.Join(dir, n.Name()), through(n, cfg)) })
 		}
 
 		racing.Wait()
@@ -127,7 +128,7 @@ func TestNodesRaceForAToken(t *testing.T) {
 		}
 
 		for _, n := range nodes { // the region has no leader yet
-			wantUsed(t, enroll.Run(t.Context(), filepath.Join(dir, "late"), through(n, cfg)))
+			wantUsed(t, join.Run(t.Context(), filepath.Join(dir, "late"), through(n, cfg)))
 		}
 		w.wantMember(t, filepath.Join(dir, winners[0]))
 	})
@@ -176,7 +177,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 			h, err := cfg.NewHost(c)
 			return &deafHost{Host: h, lost: stop}, err
 		}
-		if err := enroll.Run(ctx, dir, deaf); err == nil {
+		if err := join.Run(ctx, dir, deaf); err == nil {
 			t.Fatal("the node has joined without an answer")
 		}
 		if err := leader.Crash(); err != nil {
@@ -184,8 +185,8 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 		}
 
 		other := w.Voters("a")[(leader.Index+1)%3]
-		wantUsed(t, enroll.Run(t.Context(), t.TempDir(), through(other, cfg)))
-		if err := errors.Join(enroll.Run(t.Context(), dir, through(other, cfg)), leader.Start(t.Context())); err != nil {
+		wantUsed(t, join.Run(t.Context(), t.TempDir(), through(other, cfg)))
+		if err := errors.Join(join.Run(t.Context(), dir, through(other, cfg)), leader.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)
@@ -232,7 +233,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		tricked := cfg
 		tricked.Addresses = p2p.FullAddresses(attacker)
 		serve := func(d *federation.Document) error {
-			return errors.Join(access.SetDocument(d), enroll.Run(t.Context(), dir, tricked))
+			return errors.Join(access.SetDocument(d), join.Run(t.Context(), dir, tricked))
 		}
 		if err := serve(fsmtest.NewDrawn("false", 1, 1).Document); !errors.Is(err, p2p.ErrPin) || stolen != nil {
 			t.Fatalf("with another document: %v, and the attacker got %q", err, stolen)
@@ -248,10 +249,10 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if inv, err := p2p.Apply(t.Context(), attacker, joined, stolen); err == nil || !strings.Contains(err.Error(), "names another node") {
+		if inv, err := p2p.ApplyForInvitation(t.Context(), attacker, joined, stolen); err == nil || !strings.Contains(err.Error(), "names another node") {
 			t.Fatalf("the attacker uses the proof: %+v, %v", inv, err)
 		}
-		if err := enroll.Run(t.Context(), dir, through(voter, cfg)); err != nil {
+		if err := join.Run(t.Context(), dir, through(voter, cfg)); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -267,6 +267,6 @@ func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, hom
 		return err
 	}
 
-	_, err = bootstrap.NewMember(doc, operator, home, bootstrap.FolderName(home), enroll.MembershipDefault)
+	_, err = bootstrap.NewMember(doc, operator, home, bootstrap.FolderName(home), admit.MembershipDefault)
 	return err
 }

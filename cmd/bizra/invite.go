@@ -9,8 +9,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -60,7 +61,7 @@ that node.`,
 	cmd.Flags().StringVar(&opts.out, "out", "", "home to create for the new member; it must be empty or missing")
 	cmd.Flags().StringVar(&opts.nodeKey, "node-key", "", "peer ID or public key of a node that has a key already")
 	cmd.Flags().StringVar(&opts.name, "name", "", "the new member's name, with --out (default: the name of the folder)")
-	cmd.Flags().DurationVar(&opts.valid, "valid", enroll.MembershipDefault, "how long the node may be a member")
+	cmd.Flags().DurationVar(&opts.valid, "valid", admit.MembershipDefault, "how long the node may be a member")
 	restrict(cmd, "valid", &opts.valid, "it must be above 0", atLeast[time.Duration](1))
 	return cmd
 }
@@ -186,7 +187,7 @@ func (opts *federationInviteOptions) inviteWithToken(cmd *cobra.Command, operato
 	}
 
 	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s",
-		format.Shell(address), enroll.FormatToken(token), digest)
+		format.Shell(address), join.FormatToken(token), digest)
 	if !asJSON(cmd) {
 		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.",
 			status.Region, until.Format(time.DateOnly))
@@ -198,7 +199,7 @@ func (opts *federationInviteOptions) inviteWithToken(cmd *cobra.Command, operato
 	result := map[string]string{
 		"command": line,
 		"address": address,
-		"token":   enroll.FormatToken(token),
+		"token":   join.FormatToken(token),
 		"digest":  digest,
 		"region":  status.Region,
 	}

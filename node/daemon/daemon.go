@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -109,24 +109,24 @@ func (d *Daemon) CatchUp(ctx context.Context) error {
 }
 
 // enrollment returns the options with which a node asks to become a member.
-func (o *Options) enrollment(cfg *node.Config) (join enroll.Config, err error) {
-	join = enroll.Config{Addresses: cfg.Join, Pin: cfg.Pin, NewHost: p2p.NewHost, Log: cfg.Log}
+func (o *Options) enrollment(cfg *node.Config) (asked join.Config, err error) {
+	asked = join.Config{Addresses: cfg.Join, Pin: cfg.Pin, NewHost: p2p.NewHost, Log: cfg.Log}
 	if text := o.joinToken; text != "" {
-		if join.Token, err = enroll.ParseToken(text); err != nil {
-			return join, usage.Errorf("--join-token: %w", err)
+		if asked.Token, err = join.ParseToken(text); err != nil {
+			return asked, usage.Errorf("--join-token: %w", err)
 		}
 	}
-	return join, nil
+	return asked, nil
 }
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no home, the node gets one in
 // the folder that homes returns.
 func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
-	join, err := d.started.enrollment(&cfg)
+	asked, err := d.started.enrollment(&cfg)
 	if err != nil {
 		return err
 	}
-	if join.Token != nil && len(cfg.Join) == 0 {
+	if asked.Token != nil && len(cfg.Join) == 0 {
 		return usage.Errorf("--join-token needs --join: copy the whole line that `bizra federation invite` printed")
 	}
 
@@ -139,7 +139,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		}
 
 		if len(cfg.Join) > 0 {
-			if err := enroll.Run(ctx, dir, join); err != nil {
+			if err := join.Run(ctx, dir, asked); err != nil {
 				return err
 			}
 
@@ -166,7 +166,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	if err != nil {
 		return err
 	}
-	return enroll.InDefaultHome(dir, join, start)
+	return join.InDefaultHome(dir, asked, start)
 }
 
 // memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on

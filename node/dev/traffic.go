@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -82,8 +82,8 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	if err := periodic.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	enrollment := enroll.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
-	if err := enroll.Run(ctx, cfg.Home, enrollment); err != nil {
+	enrollment := join.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
+	if err := join.Run(ctx, cfg.Home, enrollment); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}
 

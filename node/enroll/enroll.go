@@ -1,27 +1,25 @@
-// Package enroll makes a new node a member of a region over the network.
+// Package enroll is the newcomer's side of an invitation, for every role.
 //
-// [Run] is the new node's side: it creates a home, fetches the federation document and asks for an invitation.
-// [Inviter] is the region's side. It invites the one node that the ledger names for a join token, or any node of its
-// own machine if membership is open. A token's secret never leaves the new node, and an interrupted attempt can be
-// repeated. The package never makes a voter.
+// [Redeem] verifies the region's document and voters against the line, and only then uses the line at a voter. The
+// secret never leaves the newcomer, and an interrupted attempt can be repeated with the same keys. [AwaitAccepted]
+// waits for the operators, and a [Lease] keeps the place of a pod or a container. The package writes no file, and needs
+// neither Raft nor a store. Package admit is the region's side.
 package enroll
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -29,214 +27,173 @@ import (
 const (
 	patience   = time.Minute // for a region that has answered but cannot decide yet, for example during an election
 	retryPause = time.Second
-	homesMax   = 64 // for one address
-	idTail     = 8  // characters of a peer ID in a name
+	acceptPoll = 2 * time.Second
 )
 
-// Config configures [Run].
-type Config struct {
-	Addresses []string        // with /p2p/ID; the node joins the region of the peer that answers
-	Pin       *[32]byte       // digest that the document must have; may be nil without a token
-	Token     *pci.PrivateKey // nil asks for open membership
-	NewHost   func(p2p.Config) (host.Host, error)
-	Log       *slog.Logger
+// Errors of this package; test with errors.Is.
+var (
+	// ErrRefused matches a [*Refusal].
+	ErrRefused = errors.New("the region refuses")
+	// ErrUnreachable means that no node proved to be a voter of the line's region. The line was not used.
+	ErrUnreachable = errors.New("no voter of the invitation's region answers")
+	// ErrUndecided means that the ledger may name the newcomer's keys, so the caller must keep them.
+	ErrUndecided = errors.New(
+		"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
+)
+
+// Refusal is a region's final answer.
+type Refusal struct {
+	Reason   string // one of package grant, or another reason of a receipt
+	Sentence string // says what happened and what to do
 }
 
-// InDefaultHome calls use with a home below root that the same options find again. A token has one home. Without a
-// token, the first address has several, and InDefaultHome takes the next one as long as use returns [home.ErrInUse].
-func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
-	if cfg.Token != nil {
-		return use(filepath.Join(root, fmt.Sprintf("token-%.4x", cfg.Token.Public())))
-	}
+// Error implements error.
+func (r *Refusal) Error() string { return ErrRefused.Error() + ": " + r.Sentence }
 
-	target, err := p2p.ParseAddress(cfg.Addresses[0])
+// Unwrap returns [ErrRefused].
+func (r *Refusal) Unwrap() error { return ErrRefused }
+
+// Newcomer is who uses a line. Its Key must be the host's key. The line gives the role.
+type Newcomer = grant.Newcomer
+
+// Standing is what a region's ledger says about the key of a host.
+type Standing = p2p.Standing
+
+// Admission is the result of [Redeem].
+type Admission struct {
+	Standing // waiting or active
+
+	Document *federation.Document // the newest one that was verified
+	Region   string
+	Finder   *discover.Finder // uses the host
+	Voters   []byte           // its state
+}
+
+// Redeem uses a line. The same newcomer gets its present standing again, also after the line has expired. If the
+// region is busy or cannot decide, Redeem tries for a minute.
+//
+// Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the line or a key is unusable.
+func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcomer) (*Admission, error) {
+	finder, err := meet(ctx, h, line)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	for i := 1; i <= homesMax; i++ {
-		dir := filepath.Join(root, fmt.Sprintf("%s-%d", tail(target.ID.String()), i))
-		if err := use(dir); !errors.Is(err, home.ErrInUse) {
-			return err
-		}
-	}
-
-	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --data-dir",
-		homesMax, root)
-}
-
-// Running returns a home of [InDefaultHome] with which a node runs, or "".
-func Running(root string) string {
-	homes, _ := os.ReadDir(root) // there is none until a node has joined
-	for _, h := range homes {
-		dir := filepath.Join(root, h.Name())
-		if used, _ := home.InUse(dir); used { // no node runs in a folder that cannot be opened
-			return dir
-		}
-	}
-	return ""
-}
-
-func tail(id string) string { return id[len(id)-idTail:] }
-
-// Run makes dir the home of a member. If it is a home already, Run only checks its federation, or uses the token to
-// renew its invitation.
-func Run(ctx context.Context, dir string, cfg Config) (err error) {
-	if cfg.Token != nil && cfg.Pin == nil {
-		return errors.New("a token needs the digest of the federation document in --pin: " +
-			"copy the whole line that `bizra federation invite` printed")
-	}
-
-	locked, fresh, err := home.LockNew(dir)
-	if err != nil {
-		return home.WithAdvice(dir, err)
-	}
-	defer func() { err = errors.Join(err, locked.Unlock()) }()
-
-	hasNothingToAsk := locked.Identity.Role != "" && (cfg.Token == nil || locked.Invitation == nil)
-	if hasNothingToAsk && (!locked.Identity.Enrolled || locked.Document == nil || locked.Votes()) {
-		return nil
-	}
-
-	// A member asks again with the token that it has used, because the first answer may have come from a Byzantine
-	// peer. It can start without an answer.
-	held, _ := p2p.ParseInvitation(locked.Invitation) // zero if there is none
-	again := cfg.Token != nil && held.Token == cfg.Token.Public()
-
-	a := &applicant{Config: cfg, home: locked}
-	if a.host, err = cfg.NewHost(p2p.Config{Key: locked.NodeKey}); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, a.host.Close()) }()
-
-	if hasNothingToAsk {
-		return a.checkFederation(ctx)
-	}
-
+	who.Role = line.Role
+	admission := &Admission{Region: line.Region, Finder: finder}
 	for deadline := time.Now().Add(patience); ; {
-		err := a.try(ctx)
+		admission.Document = new(federation.Document)
+		proof, err := joinProof(admission.Document, line, who)
+		if err != nil {
+			return nil, err
+		}
+
+		admission.Standing, err = applyAtVoter(ctx, h, finder, p2p.Application{Proof: proof})
 		switch {
-		case err == nil || again:
-			return nil
-		case fresh && !a.spent && !errors.Is(err, errUndecided):
-			// The home is new and no proof was sent, so the ledger cannot name its key.
-			return errors.Join(err, locked.Discard())
-		case !errors.Is(err, errUndecided) || time.Now().After(deadline):
-			return err
-		}
-
-		cfg.Log.Warn("not joined yet; trying again", "error", err)
-		if periodic.Sleep(ctx, retryPause) != nil {
-			return err
+		case err == nil:
+			admission.Voters = finder.State()
+			return admission, nil
+		case errors.Is(err, ErrRefused):
+			return nil, err
+		case time.Now().After(deadline) || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil:
+			return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
 		}
 	}
 }
 
-var errUndecided = errors.New(
-	"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
-
-type applicant struct {
-	Config
-	home  *home.Home
-	host  host.Host
-	asked bool // a peer has sent the document before
-	spent bool // a proof was sent, so the ledger may name this node's key, which must then be kept
-}
-
-// try asks once for an invitation, and saves it in the home. The error matches errUndecided if another attempt may
-// succeed.
-func (a *applicant) try(ctx context.Context) error {
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
-		Addresses: a.Addresses,
-		Region:    a.home.Identity.Region,
-		Pin:       a.Pin,
-		Once:      true,
-		Logger:    a.Log,
-	})
-	switch {
-	case errors.Is(err, p2p.ErrPin):
-		return fmt.Errorf("%w: this is another federation, or its document has changed; "+
-			"ask an operator for a new line (`bizra federation invite`)",
-			err)
-	case err != nil && (a.asked || errors.Is(err, p2p.ErrBusy)):
-		return fmt.Errorf("%w: %w", errUndecided, err)
-	case err != nil:
-		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its "+
-			"start, or from `bizra status`",
-			err)
-	}
-
-	a.asked = true
-	doc := joined.Document
-	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(doc, own) {
-		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --data-dir",
-			a.home.Dir)
-	}
-
-	proof, err := a.proof(joined)
+// meet returns a finder that has reached a voter of the line's region.
+func meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Finder, error) {
+	named, err := p2p.ParseAddresses(h.ID(), line.Addresses)
 	if err != nil {
-		return err
+		return nil, fmt.Errorf("%w: %w", invitation.ErrDamaged, err)
 	}
 
-	inv, err := p2p.Apply(ctx, a.host, joined, proof)
-	if errors.Is(err, p2p.ErrInvitation) {
-		return fmt.Errorf("join region %s of %s: %w", joined.Region, doc.Name, err)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", errUndecided, err)
+	finder := discover.NewFinder(h, nil, line.Region, named, nil)
+	for deadline := time.Now().Add(patience); ; {
+		_, err := finder.Voter(ctx)
+		if err == nil {
+			break
+		}
+
+		// Many pods may start at once. After other errors a person should not have to wait.
+		mayPass := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
+		if !mayPass || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
+			return nil, fmt.Errorf("%w: check that %s/%s runs, and that this machine can reach its port: %w",
+				ErrUnreachable, line.Federation, line.Region, err)
+		}
 	}
 
-	who := home.Identity{
-		Version:  1,
-		Name:     joined.Region + "-" + tail(a.host.ID().String()),
-		Region:   joined.Region,
-		Role:     home.RoleMember,
-		Enrolled: true,
+	if name := new(federation.Document).Name; name != line.Federation {
+		return nil, fmt.Errorf("the invitation names federation %s, but leads to %s: ask an operator for a new line",
+			line.Federation, name)
 	}
-
-	// A home that renews its invitation keeps its identity.
-	return a.home.SaveMember(cmp.Or(a.home.Identity, who), doc, inv.Canonical())
+	return finder, nil
 }
 
-// checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A
-// member must be able to start while the peer is down, behind or ahead, so only another document of the same version
-// counts.
-func (a *applicant) checkFederation(ctx context.Context) error {
-	own := a.home.Document
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
-	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
-		return fmt.Errorf("%s belongs to another federation than the node at that address: "+
-			"name a new home with --data-dir, or delete this one",
-			a.home.Dir)
-	}
-	return nil
-}
-
-// proof signs the proof that uses the token, if there is one.
-func (a *applicant) proof(joined *p2p.Joined) ([]byte, error) {
-	if a.Token == nil {
-		return nil, nil
-	}
-
-	draft, err := fsm.JoinDraft(joined.Document, joined.Region, a.Token.Public(), a.home.NodeKey)
+// joinProof signs the proof of access.join.
+func joinProof(doc *federation.Document, line *invitation.Line, who Newcomer) ([]byte, error) {
+	secret := line.Key()
+	draft, err := grant.JoinDraft(doc, line.Region, secret.Public(), who)
 	if err != nil {
 		return nil, err
 	}
+	return sign(draft, secret)
+}
 
-	env, err := pci.Sign(draft, a.Token)
+func sign(draft pci.Draft, key pci.Signer) ([]byte, error) {
+	proof, err := pci.Sign(draft, key)
 	if err != nil {
 		return nil, err
 	}
-
-	a.spent = true
-	return env.Canonical(), nil
+	return proof.Canonical(), nil
 }
 
-// continues reports whether d may be the same document as own, or a later version of it.
-func continues(d, own *federation.Document) bool {
-	if d.Version == own.Version+1 {
-		return d.Previous == own.Digest()
+// Ask returns the standing of the host's key, also if its access has ended. It needs no secret and no quorum. For a key
+// that the region does not know, it returns a [*Refusal].
+func Ask(ctx context.Context, h host.Host, finder *discover.Finder) (Standing, error) {
+	return applyAtVoter(ctx, h, finder, p2p.Application{})
+}
+
+// AwaitAccepted waits until operators accept the host's key, however long the region is down. It returns a [*Refusal]
+// if the request is revoked or expires, or else the context's error.
+func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (Standing, error) {
+	for {
+		standing, err := Ask(ctx, h, finder)
+		switch {
+		case errors.Is(err, ErrRefused):
+			return standing, err
+		case err != nil: // another voter may answer next time
+		case standing.Accepted:
+			return standing, nil
+		case standing.State != grant.Waiting:
+			return standing, &Refusal{Reason: standing.Reason, Sentence: grant.Sentence(standing.Reason)}
+		}
+
+		if err := periodic.Sleep(ctx, periodic.Vary(acceptPoll)); err != nil {
+			return standing, err
+		}
 	}
-	isLater := d.Name == own.Name && d.Version > own.Version
-	return d.Digest() == own.Digest() || isLater
+}
+
+func applyAtVoter(ctx context.Context, h host.Host, finder *discover.Finder, asked p2p.Application) (Standing, error) {
+	voter, err := finder.Voter(ctx)
+	if err != nil {
+		return Standing{}, err
+	}
+	defer finder.Use(voter, true)()
+
+	answer, err := Apply(ctx, h, voter, asked)
+	if err != nil && !errors.Is(err, ErrRefused) {
+		finder.Failed(voter)
+	}
+	return answer.Standing, err
+}
+
+// Apply sends one application to a node that the caller trusts. If that refuses, the error is a [*Refusal].
+func Apply(ctx context.Context, h host.Host, node peer.ID, asked p2p.Application) (p2p.Answer, error) {
+	answer, err := p2p.Apply(ctx, h, node, asked)
+	if err == nil && answer.Refusal != "" {
+		err = &Refusal{Reason: answer.Standing.Reason, Sentence: answer.Refusal}
+	}
+	return answer, err
 }

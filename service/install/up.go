@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
@@ -423,7 +423,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 // false if the user does not agree to that.
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
-		if dir := enroll.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
+		if dir := join.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}

@@ -1,4 +1,4 @@
-package enroll
+package admit
 
 import (
 	"context"

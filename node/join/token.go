@@ -1,4 +1,4 @@
-package enroll
+package join
 
 import (
 	"encoding/hex"

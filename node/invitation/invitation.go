@@ -1,0 +1,268 @@
+// Package invitation writes and reads the one line that a newcomer pastes to join a region, in any role.
+//
+// A line has a secret key, addresses of voters, and digests with which the newcomer recognizes the region. A checksum
+// catches a line that was cut or mistyped, and no error repeats a line. The role in a line only chooses the command:
+// the ledger decides what the newcomer gets. The package opens no connection; package enroll redeems a line.
+package invitation
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/fxamacker/cbor/v2"
+	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/pci"
+)
+
+// Prefix begins every line. Its digit is the version of the format.
+const Prefix = "bz1"
+
+// Env is the environment variable that [Read] uses.
+const Env = "BIZRA_INVITATION"
+
+// Limits of a line.
+const (
+	BytesMax     = 8 << 10
+	AddressesMax = 9 // three for each of three voters
+	nameBytesMax = 63
+)
+
+const checksumBytes = 4
+
+// Errors of lines; test with errors.Is.
+var (
+	ErrNone    = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + Env)
+	ErrDamaged = errors.New("the invitation is incomplete or mistyped: copy the whole line, which begins with " + Prefix)
+)
+
+// Line is an invitation, as its newcomer gets it.
+type Line struct {
+	Role       grant.Role
+	Federation string
+	Region     string
+	Secret     [32]byte // seed of the key that the ledger knows as an invitation
+	Addresses  []string // multiaddrs with /p2p/ID; at least one
+	Document   [32]byte // digest of the federation document at that time
+	History    [32]byte // digest of the history of voters at that time; see package discover
+
+	// Founding marks the line that `bizra node --init` prints. There is no ledger yet, so it has no digests.
+	Founding bool
+}
+
+// encoded is a line in CBOR.
+type encoded struct {
+	_                         struct{} `cbor:",toarray"`
+	Role                      grant.Role
+	Federation, Region        string
+	Secret, Document, History []byte // a zero digest is empty
+	Addresses                 [][]byte
+	Founding                  bool
+}
+
+// Key returns the invitation's secret key.
+func (l *Line) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(l.Secret) }
+
+// String returns the text to paste, which is secret. It has the first [AddressesMax] addresses that are valid.
+func (l *Line) String() string {
+	fields := encoded{
+		Role:       l.Role,
+		Federation: l.Federation,
+		Region:     l.Region,
+		Secret:     l.Secret[:],
+		Document:   bytes.TrimRight(l.Document[:], "\x00"),
+		History:    bytes.TrimRight(l.History[:], "\x00"),
+		Addresses:  packAddresses(l.Addresses),
+		Founding:   l.Founding,
+	}
+
+	body, _ := cbor.Marshal(fields) // it has only bytes and texts
+	sum := sha256.Sum256(body)
+	return Prefix + base64.RawURLEncoding.EncodeToString(append(body, sum[:checksumBytes]...))
+}
+
+// packAddresses returns binary multiaddrs. A peer ID is most of an address, so it is left out if it repeats the one
+// before.
+func packAddresses(texts []string) (packed [][]byte) {
+	var previous *ma.Component
+	for _, text := range texts {
+		address, err := ma.NewMultiaddr(text)
+		if err != nil || len(packed) == AddressesMax {
+			continue
+		}
+
+		place, node := ma.SplitLast(address)
+		if len(place) == 0 || node.Code() != ma.P_P2P {
+			continue
+		}
+		if node.Equal(previous) {
+			address = place
+		}
+
+		previous = node
+		packed = append(packed, address.Bytes())
+	}
+	return packed
+}
+
+// unpackAddresses undoes [packAddresses], and leaves out what is no multiaddr.
+func unpackAddresses(packed [][]byte) (texts []string) {
+	node := ""
+	for _, data := range packed {
+		address, err := ma.NewMultiaddrBytes(data)
+		if err != nil {
+			continue
+		}
+
+		if place, last := ma.SplitLast(address); last.Code() == ma.P_P2P {
+			node = last.String()
+			address = place
+		}
+		texts = append(texts, address.String()+node)
+	}
+	return texts
+}
+
+// Is reports whether a text is meant as a line. It may still be damaged.
+func Is(text string) bool { return strings.HasPrefix(strings.TrimSpace(text), Prefix) }
+
+// Parse parses the result of [Line.String], or returns [ErrDamaged]. It ignores white space, because mail programs
+// break long lines.
+func Parse(text string) (*Line, error) {
+	if len(text) > BytesMax {
+		return nil, ErrDamaged
+	}
+
+	text = strings.Join(strings.Fields(text), "")
+	data, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(text, Prefix))
+	if err != nil {
+		return nil, ErrDamaged
+	}
+
+	var fields encoded
+	if _, err := cbor.UnmarshalFirst(data, &fields); err != nil {
+		return nil, ErrDamaged
+	}
+
+	line := &Line{
+		Role:       fields.Role,
+		Federation: fields.Federation,
+		Region:     fields.Region,
+		Addresses:  unpackAddresses(fields.Addresses),
+		Founding:   fields.Founding,
+	}
+	copy(line.Secret[:], fields.Secret)
+	copy(line.Document[:], fields.Document)
+	copy(line.History[:], fields.History)
+
+	// Writing the line again checks its prefix, its checksum and all lengths.
+	if line.String() != text || !line.isComplete() {
+		return nil, ErrDamaged
+	}
+	return line, nil
+}
+
+func (l *Line) isComplete() bool {
+	hasRole := slices.Contains(grant.KindInvitation.Roles(), l.Role)
+	return hasRole && isName(l.Federation) && isName(l.Region) && len(l.Addresses) > 0
+}
+
+// isName reports whether a name is safe to print. Commands show it before they have verified anything.
+func isName(name string) bool {
+	isOdd := func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }
+	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
+}
+
+// Read parses a line, or the file that has one. For "" it takes either from [Env], or returns [ErrNone].
+func Read(lineOrFile string) (*Line, error) {
+	text := cmp.Or(lineOrFile, os.Getenv(Env))
+	if text == "" {
+		return nil, ErrNone
+	}
+	if Is(text) {
+		return Parse(text)
+	}
+
+	content, err := readFile(text)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		// The path stays out of the error, because it may be a line without its first characters.
+		return nil, fmt.Errorf("an invitation is a line that begins with %s, or a file that has one: %w",
+			Prefix, failed.Err)
+	}
+	return Parse(string(content))
+}
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path) //nolint:gosec // the user has named it
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	return io.ReadAll(io.LimitReader(file, BytesMax+1))
+}
+
+// Command returns the command that takes the line as its next argument. An agent's line has none, and gets "".
+func (l *Line) Command() string {
+	switch {
+	case l.Founding || l.Role == grant.Reader || l.Role == grant.Operator:
+		return "bizra login"
+	case l.Role == grant.Member || l.Role == grant.Voter:
+		return "bizra node --join"
+	case l.Role == grant.Laptop:
+		return "bizra up --team"
+	case l.Role == grant.Region:
+		return "bizra node --init REGION --join"
+	default:
+		return ""
+	}
+}
+
+// For returns nil if the line has one of the roles. Otherwise the error says where the line belongs.
+func (l *Line) For(roles ...grant.Role) error {
+	switch {
+	case slices.Contains(roles, l.Role):
+		return nil
+	case l.Command() == "":
+		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs", l.Role, Env)
+	default:
+		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`", l.Role, l.Command(), Prefix)
+	}
+}
+
+// Fingerprint returns 80 bits that people can compare, such as 7KQ2-M9XD-4TPA-W3HF. The order of the keys does not
+// matter.
+func Fingerprint(keys ...[32]byte) string {
+	const crockford = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // without letters that look like digits
+
+	keys = slices.Clone(keys)
+	slices.SortFunc(keys, func(a, b [32]byte) int { return bytes.Compare(a[:], b[:]) })
+	data := []byte("bizra-fingerprint-v1:")
+	for _, key := range slices.Compact(keys) {
+		data = append(data, key[:]...)
+	}
+
+	sum := sha256.Sum256(data)
+	text := base32.NewEncoding(crockford).EncodeToString(sum[:])
+	return text[:4] + "-" + text[4:8] + "-" + text[8:12] + "-" + text[12:16]
+}
+
+// FingerprintOf returns the [Fingerprint] of all keys that a newcomer has brought.
+func FingerprintOf(g *grant.Grant) string {
+	keys := [][32]byte{g.Key}
+	for _, key := range g.Keys {
+		keys = append(keys, key)
+	}
+	return Fingerprint(keys...)
+}
