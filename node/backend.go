@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/p2p"
@@ -23,6 +24,18 @@ import (
 type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
+
+func (b backend) Login(key [32]byte) (access.Identity, error) {
+	id, err := access.Grants{State: b.n.state}.Login(key)
+	return id, apiError(err)
+}
+
+func (b backend) Token(secret string) (access.Identity, error) {
+	id, err := access.Grants{State: b.n.state}.Token(secret)
+	return id, apiError(err)
+}
+
+func (b backend) OpenRegistration() bool { return b.n.Document().Constitution.Limits.OpenRegistration }
 
 func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	outcomes, err := b.n.Submit(withSource(ctx), raw)
@@ -59,11 +72,9 @@ func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*wire.Re
 }
 
 // withSource identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
-// agents share an address and are not identified. It also passes on the client's credentials.
+// agents share an address and are not identified. It also passes on the client's token.
 func withSource(ctx context.Context) context.Context {
-	if c, ok := api.CredentialsOf(ctx); ok {
-		ctx = submit.WithCredentials(ctx, submit.Credentials(c))
-	}
+	ctx = submit.WithToken(ctx, api.TokenOf(ctx))
 	address := api.ClientAddress(ctx)
 	if address == "" {
 		return ctx

@@ -36,8 +36,11 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// HTTPInMemory as [Config.HTTP] makes the HTTP API without a socket and without indexes. [Node.Handler] returns it.
-const HTTPInMemory = "memory"
+// Values of [Config.HTTP] for programs that run many nodes.
+const (
+	HTTPInMemory = "memory" // the API has no address and no indexes; [Node.Handler] returns it
+	HTTPDisabled = "none"   // there is no API, not even over libp2p
+)
 
 // Config configures a node. Everything else is in its home.
 type Config struct {
@@ -46,7 +49,11 @@ type Config struct {
 	Announce []string // addresses that other nodes get instead of the listen addresses
 	PortMap  bool
 
-	// HTTP is host:port, or unix:///path for a socket that only this user can open; "" disables the HTTP API.
+	// Socket makes the node serve its API at [home.FileSocket], where it counts as an operator's login.
+	Socket bool
+
+	// HTTP is host:port, or unix:///path for a socket that only this user can open. With "", the API has no such
+	// address, and is still served over libp2p.
 	HTTP    string
 	TLS     *tls.Config // for the HTTP API; nil for plain HTTP
 	Join    []string    // multiaddrs with /p2p/ID of nodes of the federation
@@ -105,9 +112,13 @@ func (c Config) withDefaults() Config {
 // OnLoopback reports whether the node listens only on loopback, and tells nobody of another address.
 func (c Config) OnLoopback() bool {
 	name, _, _ := net.SplitHostPort(c.HTTP)
-	offNetwork := c.HTTP == "" || c.HTTP == HTTPInMemory || strings.HasPrefix(c.HTTP, "unix://")
+	offNetwork := !c.listensForHTTP() || strings.HasPrefix(c.HTTP, "unix://")
 	local := offNetwork || name == "localhost" || net.ParseIP(name).IsLoopback()
 	return local && !c.PortMap && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
+}
+
+func (c Config) listensForHTTP() bool {
+	return c.HTTP != "" && c.HTTP != HTTPInMemory && c.HTTP != HTTPDisabled
 }
 
 func (c Config) validate() error {

@@ -31,7 +31,7 @@ import (
 const requestsGrace = 5 * time.Second
 
 func (n *Node) startHTTP() (err error) {
-	if n.cfg.HTTP == "" {
+	if n.cfg.HTTP == HTTPDisabled {
 		return nil
 	}
 	if n.witnesses, err = witness.NewClient(n.cfg.Witnesses, n.state, n.log); err != nil {
@@ -62,12 +62,12 @@ func (n *Node) startHTTP() (err error) {
 	return n.serveHTTP(cfg)
 }
 
-// serveHTTP serves the API over libp2p, and at the node's address if it has one.
+// serveHTTP serves the API over libp2p, and at the node's address and its private socket if it has them.
 func (n *Node) serveHTTP(cfg api.Config) (err error) {
 	if n.api, err = api.New(backend{n}, cfg); err != nil {
 		return err
 	}
-	if n.cfg.HTTP != HTTPInMemory {
+	if n.cfg.listensForHTTP() {
 		if n.listen, err = api.Listen(n.cfg.HTTP); err != nil {
 			return err
 		}
@@ -75,9 +75,10 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 
 	streams := p2p.NewListener(n.host.ID())
 
-	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
+	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants. All commands and
+	// pages of a login are one peer.
 	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP,
-		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
+		p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 64}, streams.Handle).Close)
 
 	var served sync.WaitGroup
 	serve := func(run func() error) {
@@ -94,6 +95,15 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 		serve(func() error { return n.api.ServeTLS(n.listen, n.cfg.TLS) })
 	} else if n.listen != nil {
 		serve(func() error { return n.api.Serve(n.listen) })
+	}
+
+	if n.cfg.Socket {
+		// Some file systems have no sockets. That is not worth stopping a voter.
+		if private, err := api.ListenPrivate(n.home.Path(home.FileSocket)); err != nil {
+			n.log.Warn("the node runs without its private socket, so commands here need a login", "error", err)
+		} else {
+			serve(func() error { return n.api.Serve(private) })
+		}
 	}
 
 	n.closers.Add(func() error {
@@ -120,18 +130,10 @@ func (n *Node) Handler() http.Handler {
 	return n.api.Handler()
 }
 
-// SetReaders replaces the public keys whose tokens give access to ledger entries over HTTP.
-func (n *Node) SetReaders(keys [][32]byte) error {
-	if n.api == nil {
-		return nil
-	}
-	return n.api.SetReaders(keys)
-}
-
 // SetReloadFailed sets whether the status and the metrics report that the program could not reload its configuration.
 func (n *Node) SetReloadFailed(failed bool) { n.status.ReloadFailed.Store(failed) }
 
-// HTTPAddress returns the URL of the HTTP API, or "" if it is disabled.
+// HTTPAddress returns the URL of the HTTP API, or "" if it has none.
 func (n *Node) HTTPAddress() string {
 	if n.listen == nil {
 		return ""

@@ -192,6 +192,7 @@ func (n *Node) startHost() (err error) {
 		Region:     n.home.Identity.Region,
 		Raft:       n.roster.RaftPeers,
 		Client:     n.roster.IsClient,
+		Ended:      n.roster.Ended,
 		Behind:     func() bool { return !n.running.Load() || n.NotReady() != "" },
 		Foreign:    n.foreignVoters,
 		InLedger:   n.inviter.InLedger,

@@ -132,16 +132,13 @@ func (n *Node) onAppended(proof *pci.Envelope, receipt *fsm.Receipt) {
 	}
 }
 
-// permit returns the check of roles for proofs that come over libp2p without HTTP, or nil if the node has no tokens.
-func (n *Node) permit() func(context.Context, peer.ID, submit.Credentials, []byte) *pci.Reject {
+// permit returns the check of roles for proofs that come over libp2p without HTTP.
+func (n *Node) permit() func(context.Context, submit.Sender, []byte) *pci.Reject {
 	cfg := n.cfg.API
 	cfg.Log = n.log
 	check := api.StreamCheck(backend{n}, cfg)
-	if check == nil {
-		return nil
-	}
-	return func(ctx context.Context, from peer.ID, c submit.Credentials, raw []byte) *pci.Reject {
-		return check(ctx, "peer "+from.String(), api.Credentials(c), raw)
+	return func(ctx context.Context, from submit.Sender, raw []byte) *pci.Reject {
+		return check(ctx, api.StreamSender(from), raw)
 	}
 }
 

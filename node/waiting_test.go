@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -46,6 +47,7 @@ func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
 		Home:   fsmtest.New(1, 3).Home(t, "a", 0),
 		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		HTTP:   HTTPInMemory,
+		API:    api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

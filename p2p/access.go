@@ -23,7 +23,7 @@ type Role uint8
 // The roles, from least to most.
 const (
 	Stranger Role = iota // unknown or retired, or its invitation has expired
-	Client               // a registered agent or an operator of this region; not a node
+	Client               // a registered agent or a login of this region; not a node
 	Foreign              // a voter of another region, by the federation document or by that region's ledger
 	Member               // a node of this region without a vote: invited, a Raft non-voter, or only in the document
 	Voter                // a current Raft voter of this region
@@ -129,9 +129,12 @@ type AccessConfig struct {
 	// Raft returns the region's current Raft configuration, or ok = false if the node has none yet. The voters in the
 	// document then count as current. It is called for every stream and every Raft RPC, so it must not block.
 	Raft func() (peers RaftPeers, ok bool)
-	// Client reports whether the key belongs to a registered agent or an operator of this region. It is called as often
+	// Client reports whether the key belongs to a registered agent or a login of this region. It is called as often
 	// as Raft. Nil: no key does.
 	Client func(p peer.ID) bool
+	// Ended returns [ErrAccessRevoked] or [ErrAccessExpired] if a refused peer once had access, and otherwise nil. It
+	// may be nil.
+	Ended func(p peer.ID) error
 	// Behind reports whether the node may lack entries of its region, so that Client may not know a registered agent.
 	// Nil: it never does.
 	Behind func() bool

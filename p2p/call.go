@@ -228,6 +228,10 @@ func StreamError(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamGated, Remote: true}):
 		return ErrCallRefused // libp2p's text has only the code of the reset
+	case errors.Is(err, &network.StreamError{ErrorCode: streamRevoked, Remote: true}):
+		return ErrAccessRevoked
+	case errors.Is(err, &network.StreamError{ErrorCode: streamExpired, Remote: true}):
+		return ErrAccessExpired
 	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamRateLimited, Remote: true}):
 		return ErrBusy
 	case ctx.Err() != nil:

@@ -188,11 +188,7 @@ func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok
 	}
 	if err := srv.access.Allow(from, srv.proto); err != nil {
 		srv.count(&srv.stats.Refused)
-		code := network.StreamGated
-		if srv.access.unsure(srv.proto, err) {
-			code = network.StreamRateLimited // the peer should try again, and not ask for a registration
-		}
-		_ = s.ResetWithError(code)
+		_ = s.ResetWithError(srv.access.resetCode(from, srv.proto, err))
 		return nil, nil, false
 	}
 
@@ -403,10 +399,13 @@ func (srv *Server) recheck() time.Duration {
 	idle := len(open) == 0 && len(srv.rates) == 0
 	srv.mu.Unlock()
 	for s, cancel := range open {
-		if srv.access.Allow(s.Conn().RemotePeer(), srv.proto) != nil {
+		from := s.Conn().RemotePeer()
+		if err := srv.access.Allow(from, srv.proto); err != nil {
 			srv.count(&srv.stats.Refused)
+
+			// The reset comes first, because a canceled handler would reset the stream with another code.
+			_ = s.ResetWithError(srv.access.resetCode(from, srv.proto, err))
 			cancel()
-			_ = s.ResetWithError(network.StreamGated)
 		}
 	}
 

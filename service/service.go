@@ -186,7 +186,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 		Log:     s.cfg.Log,
 	}
 
-	cfg.API.OpenEntries = true // only this user can reach the socket
+	cfg.API.Open = true // only this user can reach the socket
 	cfg.API.Activity = s.index
 	var err error
 	if cfg.Embeddings, err = s.embeddings(); err != nil {

@@ -105,7 +105,7 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 
 		<-time.After(time.Minute)
 		stolen := token.Load().(string)
-		_, err := wire.CheckReaderToken(stolen, "shop/a", time.Now())
+		_, err := wire.CheckKeyToken(stolen, "shop/a", time.Now())
 		child.must(err)
 		for _, path := range []string{
 			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts",

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
@@ -58,10 +59,8 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 	l := &linked{t: t, name: name, parent: parent}
 	cfg.Dir, cfg.Logger = t.TempDir(), slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.Change = func(d *federation.Document) { d.Name = name }
-	closed, err := access.New(nil, nil)
-	l.must(err)
 	cfg.configure = func(n *Node, c *node.Config) {
-		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: closed, Readers: [][32]byte{fsmtest.Key("reader").Public()}}
+		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: new(access.Control)}
 		if parent := l.parent; parent != nil && n.Votes {
 			c.Parent = anchor.Parent{Interval: interval, Transport: api.InMemory(parent.forChildren)}
 			for _, v := range parent.Voters("a") {
@@ -74,9 +73,17 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 		cfg.Seed++
 	}
 
+	var err error
 	l.World, err = New(t.Context(), cfg)
 	l.must(err)
 	t.Cleanup(func() { l.must(l.Close()) })
+
+	token := grant.Batch{Add: []grant.Item{{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("reader")}}}
+	for _, region := range l.names {
+		l.byOperator(region, func(operator *fsmtest.Sender) {
+			l.must(l.submitOwn(t.Context(), region, operator.Sign(action.AccessGrant, token.Data(l.Fed.Document, region), "")))
+		})
+	}
 	return l
 }
 
@@ -135,7 +142,7 @@ func (l *linked) registered() *linked {
 // client returns a client of a node with the token of a key.
 func (l *linked) client(n *Node, key pci.Signer) *client.Client {
 	l.t.Helper()
-	token, err := wire.ReaderToken(key, l.name+"/"+n.Region, time.Now().Add(time.Hour))
+	token, err := wire.KeyToken(key, l.name+"/"+n.Region, time.Now().Add(time.Hour))
 	l.must(err)
 	c, err := client.New(client.Config{
 		URLs: []string{"http://node"}, Token: token,
@@ -145,7 +152,9 @@ func (l *linked) client(n *Node, key pci.Signer) *client.Client {
 	return c
 }
 
-func (l *linked) reader(n *Node) *client.Client { return l.client(n, fsmtest.Key("reader")) }
+func (l *linked) reader(n *Node) *client.Client {
+	return l.client(n, fsmtest.Key("reader")).WithToken("reader")
+}
 
 func (l *linked) leader(region string) *Node {
 	l.t.Helper()

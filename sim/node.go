@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -92,6 +93,8 @@ func (n *Node) Start(ctx context.Context) error {
 	cfg := node.Config{
 		Home:          n.dir,
 		Version:       "sim",
+		HTTP:          node.HTTPDisabled,
+		API:           api.Config{Open: true}, // simulated operators use any node
 		Raft:          raft,
 		Env:           g,
 		Hooks:         n.world.Auditor.watch(n),

@@ -43,7 +43,7 @@ it also counts the texts that are present, damaged and missing.
 Name the federation document that you trust with --federation. Without it, audit believes the document that the node
 sends.
 
-To read entries from a node, you need a reader token ("bizra token"), unless everybody may read them. With --progress-dir, the
+To read entries from a node, you need a login or a token with the role reader. With --progress-dir, the
 next audit continues where this one ended, even after an interruption.
 
 Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.
@@ -54,7 +54,7 @@ changes nothing. The exit code is 1 for any fault.`,
   bizra ledger audit --backup /backup/eu --federation federation.json
   bizra ledger audit --node http://127.0.0.1:8420 --federation federation.json --progress-dir audit-eu
   bizra ledger audit --node http://10.0.0.7:8420 --federation federation.json \
-      --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
+      --token "$TOKEN" --json`,
 		RunE: opts.run,
 	}
 

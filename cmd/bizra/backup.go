@@ -26,7 +26,6 @@ const (
 type backupOptions struct {
 	clientOptions
 
-	readerKey  string
 	federation string
 	every      time.Duration
 	all        bool
@@ -46,20 +45,18 @@ again to copy what is new, and to erase texts that were erased in the region. Yo
 Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and "bizra ledger restore"
 makes a node from it.
 
-Reading entries needs a reader key unless they are public ("bizra node --reader").
+Reading entries needs a login or a token with the role reader.
 
 The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region
 has no leader. With --every, the command ends if the node refuses its token, or after another failure that will not
 pass by itself.`,
 		Example: `  bizra ledger backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
-  bizra ledger backup --out /backup/eu --reader-key reader.key --every 10m`,
+  bizra ledger backup --out /backup/eu --every 10m`,
 		RunE: opts.run,
 	}
 
 	opts.addReadFlags(cmd)
 	opts.addTokenFlag(cmd)
-	cmd.Flags().StringVar(&opts.readerKey, "reader-key", "",
-		"reader key (file); the command creates its tokens with it, so you do not need --token")
 	neededFlag(cmd, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing",
 		"name the directory of the backup")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -80,11 +77,6 @@ func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 	if job.Document, err = trustedDocument(opts.federation); err != nil {
 		return err
-	}
-	if isGiven(cmd, "reader-key") {
-		if job.Reader, err = openKey("reader-key", opts.readerKey, "the reader key"); err != nil {
-			return err
-		}
 	}
 
 	if job.Client, err = opts.dial(cmd, backupRetriesMax); err != nil {

@@ -20,7 +20,6 @@ import (
 type openOptions struct {
 	clientOptions
 
-	readerKey string
 	port      uint16
 	noBrowser bool
 	log       string
@@ -37,15 +36,13 @@ agents did, the calls that wait for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key,
-name yours with --reader-key.`,
+With --node or $BIZRA_NODE, the pages show the calls of all agents of a region.`,
 		Example: `  bizra open
-  bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
+  bizra open --node http://10.0.0.7:8420`,
 		RunE: opts.run,
 	}
 
 	opts.addNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.readerKey, "reader-key", "", "reader key (file) for the calls of a region")
 	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
 	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
 	addLogFlag(cmd, &opts.log, "warn")
@@ -81,14 +78,6 @@ func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
 		if _, err := cfg.Region.Status(cmd.Context()); unreached(err) {
 			return userdir.ErrNotSetUp
 		}
-	}
-
-	if isGiven(cmd, "reader-key") {
-		key, err := openKey("reader-key", opts.readerKey, "the reader key")
-		if err != nil {
-			return err
-		}
-		cfg.Token = localapi.ReaderTokens(cfg.Region, key)
 	}
 
 	return opts.servePages(cmd, cfg)

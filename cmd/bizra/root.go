@@ -222,7 +222,6 @@ func addCommandGroups(root *cobra.Command) {
 	add("regions", "Operate regions and federations:",
 		newFederationCommand(),
 		newAgentCommand(),
-		newTokenCommand(),
 		newRegionCommand(),
 	)
 }

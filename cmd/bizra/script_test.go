@@ -19,7 +19,6 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
@@ -48,7 +47,7 @@ func TestMain(m *testing.M) {
 //
 //	exits CODE bizra …   the command ends with this code
 //	eventually COMMAND …  the command succeeds before long
-//	startnode HOME NAME [ARG] starts, with entries open to all if $OPEN_ENTRIES says so or to the key $READER, the node of a home in the test's process, joining the
+//	startnode HOME NAME [ARG] starts, with --open-http unless $CLOSED is true, the node of a home in the test's process, joining the
 //	                     first one started; its URL is in $NAME, its multiaddr in $NAME_ADDR
 //	stopnode NAME        stops it
 //	hooknode HOME URL    makes the hooks of a home send their proofs to this node
@@ -233,12 +232,10 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	cfg.Raft.HeartbeatTimeout = 5 * time.Second
 	cfg.Raft.ElectionTimeout = 5 * time.Second
 	cfg.Raft.LeaseTimeout = 4 * time.Second
-	cfg.API.OpenEntries = ts.Getenv("OPEN_ENTRIES") == "true"
+	cfg.API.Open = ts.Getenv("CLOSED") != "true"
+	cfg.Socket = true
 	if url := ts.Getenv("EMBEDDINGS"); url != "" {
 		cfg.Embeddings = &memory.Endpoint{URL: url, Model: "test"}
-	}
-	if key, err := federation.ParseKey(ts.Getenv("READER")); err == nil {
-		cfg.API.Readers = [][32]byte{key}
 	}
 	if len(args) == 3 {
 		cfg.Join = []string{args[2]}
@@ -254,7 +251,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Defer(func() { stop(ts, args[1]) })
 	ts.Setenv(args[1], n.HTTPAddress())
 	ts.Setenv(args[1]+"_ADDR", n.Addresses()[0])
-	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
+	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.Home, home.FileSocket)}})
 	ts.Check(err)
 	defer c.Close()
 

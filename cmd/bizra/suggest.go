@@ -137,9 +137,6 @@ func lookalikes() map[string]string {
 			"To only send your agents' records to a region, use `bizra join MULTIADDR`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
 		"federation approve": "To approve a call of an agent, use `bizra approve`.",
-		"token":              "To create a token with a role, for nodes with --tokens, use `bizra token add`.",
-		"token add": "To sign a short-lived reader token with a key, for nodes with --reader, " +
-			"use `bizra token`.",
 	}
 }
 

@@ -56,8 +56,8 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 
 		steps, traces := q.traceForward(load, to.String())
 		call := q.call
-		if credentials := load[0].credentials; credentials != nil {
-			call = q.caller(credentials)
+		if token := load[0].token; token != "" {
+			call = q.caller(token)
 		}
 
 		outcomes, err := call(to, raw, load[0].document, traces)
@@ -68,7 +68,7 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 	}
 }
 
-// next removes the submissions of the next call: as many as fit, in order. One with a document or credentials gets a
+// next removes the submissions of the next call: as many as fit, in order. One with a document or a token gets a
 // call of its own. The caller must hold mu.
 func (c *calls) next() (load []*submission, raw [][]byte) {
 	size := 0
@@ -100,7 +100,7 @@ func (c *calls) next() (load []*submission, raw [][]byte) {
 	return load, raw
 }
 
-func (s *submission) goesAlone() bool { return s.document != nil || s.credentials != nil }
+func (s *submission) goesAlone() bool { return s.document != nil || s.token != "" }
 
 // answered divides the outcomes of a call among its submissions, and ends them.
 func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
@@ -123,10 +123,10 @@ func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
 
 type callFunc func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error)
 
-// caller returns a function that sends proofs with their sender's credentials, which may be nil.
-func (q *Queue) caller(c *Credentials) callFunc {
+// caller returns a function that sends proofs with their sender's token, which may be "".
+func (q *Queue) caller(token string) callFunc {
 	return func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error) {
-		return q.callNode(to, &submitRequest{Proofs: raw, Document: document, Traces: traces, Credentials: c})
+		return q.callNode(to, &submitRequest{Proofs: raw, Document: document, Traces: traces, Token: token})
 	}
 }
 

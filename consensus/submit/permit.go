@@ -9,21 +9,25 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Credentials are what the sender of a proof has besides the signature. [Config.Permit] checks them.
-type Credentials struct {
-	Token   string `cbor:"1,keyasint,omitempty"`
-	PeerKey []byte `cbor:"2,keyasint,omitempty"` // public key of the libp2p peer that sent the proof to the first node
+// Sender is a client or a member that has sent proofs over libp2p. [Config.Permit] checks it.
+type Sender struct {
+	Key    [32]byte // with which it has connected. No peer can speak for another key.
+	Member bool     // it passes on what others have sent
+	Token  string   // of the peer, or of a member's client
 }
 
-type credentialsKey struct{}
+type tokenKey struct{}
 
-// WithCredentials adds the credentials of a submission's sender. They are forwarded with it, in a call of its own.
-func WithCredentials(ctx context.Context, c Credentials) context.Context {
-	return context.WithValue(ctx, credentialsKey{}, &c)
+// WithToken adds the token of a submission's sender. It is forwarded with the submission, in a call of its own.
+func WithToken(ctx context.Context, token string) context.Context {
+	if token == "" {
+		return ctx
+	}
+	return context.WithValue(ctx, tokenKey{}, token)
 }
 
 // answerPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
-// have asked it already: an operator's key alone can make a member.
+// have asked it already: an invitation alone makes a member.
 func (q *Queue) answerPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
 ) ([]Decided, error) {
@@ -34,23 +38,16 @@ func (q *Queue) answerPermitted(
 		return nil, err
 	}
 
-	var credentials Credentials
-	if request.Credentials != nil {
-		credentials = *request.Credentials
-	}
-
-	// Only a node may name another peer's key. A peer without an Ed25519 key gets the zero key, which is nobody's.
+	// A peer without an Ed25519 key gets the zero key, which is nobody's.
 	key, _ := p2p.NodeKey(from)
-	if name.client || credentials.PeerKey == nil {
-		credentials.PeerKey = key[:]
-	}
+	sender := Sender{Key: key, Member: role == p2p.Member, Token: request.Token}
 
 	ctx = decoded.NewContext(ctx) // for what Permit decodes
 	outcomes := make([]Decided, len(request.Proofs))
 	permitted := *request
 	permitted.Proofs = nil
 	for i, raw := range request.Proofs {
-		outcomes[i].Reject = q.cfg.Permit(ctx, from, credentials, raw)
+		outcomes[i].Reject = q.cfg.Permit(ctx, sender, raw)
 		if outcomes[i].Reject == nil {
 			permitted.Proofs = append(permitted.Proofs, raw)
 		}
@@ -63,9 +60,8 @@ func (q *Queue) answerPermitted(
 		// Traces name proofs by their positions, which have changed.
 		permitted.Traces = nil
 	}
-	if request.Credentials != nil {
-		ctx = WithCredentials(ctx, credentials) // for a member that passes a client's proofs on
-	}
+
+	ctx = WithToken(ctx, request.Token) // for a member that passes a client's proofs on
 	decided, err := q.answer(ctx, name, &permitted)
 	if err != nil {
 		return nil, err

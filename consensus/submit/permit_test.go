@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -17,7 +15,7 @@ func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
 	for _, request := range []submitRequest{{Hops: 0}, {Hops: 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			var checked []*pci.Envelope
-			refuseFirst := func(ctx context.Context, _ peer.ID, _ Credentials, raw []byte) *pci.Reject {
+			refuseFirst := func(ctx context.Context, _ Sender, raw []byte) *pci.Reject {
 				envelope, _ := decoded.From(ctx).Add(raw)
 				checked = append(checked, envelope)
 				if len(checked) == 1 {

@@ -62,7 +62,7 @@ type Config struct {
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
 	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are
 	// permitted.
-	Permit func(ctx context.Context, from peer.ID, c Credentials, raw []byte) *pci.Reject
+	Permit func(ctx context.Context, from Sender, raw []byte) *pci.Reject
 	// Pace returns how many entries a second the leader may commit now, or 0 for any number. Each 4 KiB count as one
 	// more entry. It may be nil.
 	Pace func() float64
@@ -151,7 +151,7 @@ func newQueue(cfg Config) *Queue {
 		sources:     make(map[sourceName]*source),
 		calls:       make(map[peer.ID]*calls),
 	}
-	q.call = q.caller(nil)
+	q.call = q.caller("")
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
 }
@@ -200,7 +200,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 
 	s.decoded = decoded.From(ctx)
 	s.traced = q.tracesOf(ctx)
-	s.credentials, _ = ctx.Value(credentialsKey{}).(*Credentials)
+	s.token, _ = ctx.Value(tokenKey{}).(string)
 	return q.submitUntilDecided(ctx, s)
 }
 
@@ -208,13 +208,13 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 // until done is closed. But while proofs are being verified, the workers write envelopes, texts and outcomes without
 // it.
 type submission struct {
-	raw         [][]byte
-	document    []byte // federation document that its only proof adopts
-	source      *source
-	bytes       int            // admitted bytes, until release
-	credentials *Credentials   // or nil
-	decoded     decoded.Proofs // what the check of roles has decoded
-	traced      *traced
+	raw      [][]byte
+	document []byte // federation document that its only proof adopts
+	source   *source
+	bytes    int            // admitted bytes, until release
+	token    string         // of the sender, or ""
+	decoded  decoded.Proofs // what the check of roles has decoded
+	traced   *traced
 
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
 	texts     [][]detached.Text // detached texts of each envelope
@@ -241,14 +241,14 @@ type proof struct {
 // again returns the submission for another attempt. Goroutines that still work on the last attempt do not change it.
 func (s *submission) again() *submission {
 	n := &submission{
-		raw:         s.raw,
-		document:    s.document,
-		source:      s.source,
-		bytes:       s.bytes,
-		credentials: s.credentials,
-		decoded:     s.decoded,
-		traced:      s.traced.again(),
-		done:        make(chan struct{}),
+		raw:      s.raw,
+		document: s.document,
+		source:   s.source,
+		bytes:    s.bytes,
+		token:    s.token,
+		decoded:  s.decoded,
+		traced:   s.traced.again(),
+		done:     make(chan struct{}),
 	}
 
 	if s.checked {

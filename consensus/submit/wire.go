@@ -47,7 +47,7 @@ type submitRequest struct {
 
 	Traces []tracedProofs `cbor:"5,keyasint,omitempty"` // of another node
 
-	Credentials *Credentials `cbor:"6,keyasint,omitempty"` // of the sender of all the proofs
+	Token string `cbor:"6,keyasint,omitempty"` // of the sender of all the proofs
 }
 
 type submitResponse struct {

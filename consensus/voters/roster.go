@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -110,25 +111,61 @@ func (ro *Roster) others(ids []peer.ID) []peer.ID {
 	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == ro.Self })
 }
 
-// IsClient reports whether a peer may submit proofs over libp2p: a registered agent, an operator, or anyone if
-// registration is open.
+// IsClient reports whether a peer may submit proofs and use the HTTP API over libp2p: a registered agent, a login, or
+// anyone if registration is open. An operator's key is none of these.
 func (ro *Roster) IsClient(p peer.ID) bool {
 	doc := ro.Document()
-	if doc == nil {
-		return false
-	}
-
 	key, err := p2p.NodeKey(p)
-	own, ok := doc.Region(ro.Region)
-	if err != nil || !ok {
+	if doc == nil || err != nil {
 		return false
 	}
-	if own.IsOperator(key) || doc.Constitution.Limits.OpenRegistration {
+	if doc.Constitution.Limits.OpenRegistration {
 		return true
 	}
 
-	a, err := fsm.Query(ro.State, func(v *fsm.View) (*fsm.Agent, error) { return v.AgentByKey(key) })
-	return err == nil && a.RevokedMillis == 0 && a.PublicKey == key
+	now := time.Now().UnixMilli()
+	known, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
+		if agent, err := v.AgentByKey(key); err == nil {
+			return agent.ActiveAt(now) && agent.PublicKey == key, nil
+		}
+
+		held, err := v.GrantByKey(key)
+		if err != nil {
+			return false, err
+		}
+		role := held.RoleAt(now)
+		return role == grant.Reader || role == grant.Operator, nil
+	})
+	return err == nil && known
+}
+
+// Ended implements [p2p.AccessConfig.Ended].
+func (ro *Roster) Ended(p peer.ID) error {
+	// After an error, the state is "", and the peer is refused without a reason.
+	state, _ := fsm.Query(ro.State, func(v *fsm.View) (grant.State, error) {
+		key, err := p2p.NodeKey(p)
+		if err != nil {
+			return "", err
+		}
+		if agent, err := v.AgentByKey(key); err == nil && agent.RevokedMillis != 0 {
+			return grant.Revoked, nil
+		}
+
+		held, err := v.GrantByKey(key)
+		if err != nil {
+			return "", err
+		}
+		return held.StateAt(time.Now().UnixMilli()), nil
+	})
+
+	switch state {
+	case grant.Revoked, grant.Orphaned:
+		return p2p.ErrAccessRevoked
+	case grant.Expired, grant.Lapsed:
+		return p2p.ErrAccessExpired
+	default:
+		return nil
+	}
 }
 
 // OtherListed returns the other voters that the ledger lists. It is available before Raft starts.

@@ -52,7 +52,7 @@ const (
 	Reader   Role = "reader"
 	Agent    Role = "agent"
 	Laptop   Role = "laptop"
-	Approver Role = "approver" // only for the key that a laptop brings
+	Approver Role = "approver" // the key that a laptop brings, or a token that sends approvals
 	Operator Role = "operator" // an operator's login or token, not the operator key
 	Region   Role = "region"   // a request to join the federation; it allows nothing in this region
 	Models   Role = "models"   // only for tokens: calls of models through a gateway
@@ -66,7 +66,7 @@ func (k Kind) Roles() []Role {
 	case KindKey:
 		return []Role{Member, Reader, Operator}
 	case KindToken:
-		return []Role{Reader, Agent, Operator, Models}
+		return []Role{Reader, Agent, Approver, Operator, Models}
 	default:
 		return nil
 	}

@@ -45,6 +45,7 @@ type Config struct {
 func (c Config) Args() []string {
 	args := []string{
 		"node", "--data-dir", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
+		"--open-http", // Flags can have --open-http=false
 	}
 	if c.HTTP != "" && !strings.HasPrefix(c.HTTP, "127.") {
 		args = append(args, "--insecure-http") // the address may be one of a test host

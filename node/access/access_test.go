@@ -11,98 +11,6 @@ import (
 	"time"
 )
 
-// newToken creates a token and the token file that lists it.
-func newToken(t *testing.T, name string, role Role) (secret, file string) {
-	t.Helper()
-	secret, file, err := NewToken(name, role)
-	if err != nil || strings.Contains(file, secret) {
-		t.Fatalf("a new token: %v; the file has %q", err, file)
-	}
-	return secret, file
-}
-
-func TestTokens(t *testing.T) {
-	ada, first := newToken(t, "ada", Operator)
-	grafana, second := newToken(t, "grafana", Agent)
-	list, err := ParseTokens([]byte("# people\n\n" + first + second))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c, err := New(list, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for secret, want := range map[string]Identity{
-		ada:                      {"ada", Operator},
-		grafana:                  {"grafana", Agent},
-		"":                       {},
-		ada + "x":                {},
-		strings.Fields(first)[2]: {},
-	} {
-		id, err := c.Identify(t.Context(), secret)
-		if id != want || (err == nil) != (want.Role != 0) {
-			t.Errorf("%q belongs to %+v (%v), want %+v", secret, id, err, want)
-		}
-	}
-
-	empty, err := New(nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c.TakeTokens(empty)
-	if _, err := c.Identify(t.Context(), ada); err == nil {
-		t.Error("a removed token is valid")
-	}
-}
-
-func TestTokenFileFaults(t *testing.T) {
-	hash := strings.Repeat("ab", 32)
-	text := "ada owner " + hash + "\nada reader " + hash + " # the good one\nada agent " + hash + "\neve reader abc\neve reader\n-x reader " + hash + "\n"
-	_, err := ParseTokens([]byte(text))
-	want := []string{
-		`line 1: there is no role "owner": it must be agent, reader, approver, operator`,
-		"line 3: line 2 already has a token with the name ada", "line 4: the hash must be",
-		"line 5: it must be NAME ROLE HASH", `line 6: the name "-x"`,
-	}
-
-	for i, line := range strings.Split(fmt.Sprint(err), "\n") {
-		if i >= len(want) || !strings.Contains(line, want[i]) {
-			t.Errorf("fault %d: %s", i, line)
-		}
-	}
-
-	many := strings.Builder{}
-	for i := range tokensMax + 1 {
-		if _, err := ParseTokens([]byte(many.String())); i == tokensMax && err != nil {
-			t.Errorf("%d tokens: %v", i, err)
-		}
-		fmt.Fprintf(&many, "n%d reader %s\n", i, hash)
-	}
-
-	if _, err := ParseTokens([]byte(many.String())); err == nil {
-		t.Errorf("%d tokens are accepted", tokensMax+1)
-	}
-}
-
-// FuzzTokens checks that names in a token file are safe to log, and that each line is valid by itself.
-func FuzzTokens(f *testing.F) {
-	f.Add("ada reader " + strings.Repeat("ab", 32) + "\n# x\n")
-	f.Fuzz(func(t *testing.T, text string) {
-		list, err := ParseTokens([]byte(text))
-		if err != nil {
-			return
-		}
-		for _, one := range list {
-			if again, err := ParseTokens(fmt.Appendf(nil, "%s %v %x", one.Name, one.Role, one.hash)); err != nil || again[0] != one {
-				t.Errorf("%+v is read as %+v: %v", one, again, err)
-			}
-		}
-	})
-}
-
 func TestSealer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sealer{[]byte("k")}
@@ -204,18 +112,14 @@ func TestRoleOfClaims(t *testing.T) {
 
 // TestLoginWithToken: a browser keeps the token in a cookie that no script and no other site can use.
 func TestLoginWithToken(t *testing.T) {
-	secret, file := newToken(t, "ada", Reader)
-	list, err := ParseTokens([]byte(file))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c, err := New(list, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	h, err := NewLogin(c)
+	const secret = "bizra_secret"
+	c := new(Control)
+	h, err := NewLogin(c, func(token string) (Identity, error) {
+		if token != secret {
+			return Identity{}, ErrUnknown
+		}
+		return Identity{"ada", Reader}, nil
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -250,8 +154,8 @@ func TestLoginWithToken(t *testing.T) {
 
 		get := httptest.NewRequest(http.MethodGet, "https://bizra.example/", nil)
 		get.AddCookie(k)
-		if id, err := c.Identify(t.Context(), c.SessionOf(get)); err != nil || id.Name != "ada" {
-			t.Errorf("the cookie belongs to %+v: %v", id, err)
+		if got := c.SessionOf(get); got != secret {
+			t.Errorf("the cookie has %q, want the token", got)
 		}
 
 		get.Method = http.MethodPost

@@ -53,17 +53,18 @@ type login struct{ State, Nonce, Verifier, Next string }
 // Login is the handler for signing in and out.
 type Login struct {
 	control *Control
+	tokens  func(secret string) (Identity, error)
 	page    *template.Template
 }
 
-// NewLogin returns the handler of [Paths].
-func NewLogin(c *Control) (http.Handler, error) {
+// NewLogin returns the handler of [Paths]. tokens is [Grants.Token].
+func NewLogin(c *Control, tokens func(secret string) (Identity, error)) (http.Handler, error) {
 	t, err := template.New("login").Parse(loginTemplate)
 	if err != nil {
 		return nil, fmt.Errorf("read the login page: %w", err)
 	}
 
-	l := &Login{c, t}
+	l := &Login{control: c, tokens: tokens, page: t}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.show(w, r, http.StatusOK, "") })
 	mux.HandleFunc("POST "+LoginPath, l.withToken)
@@ -107,8 +108,9 @@ func nextOf(path string) string {
 func (l *Login) withToken(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, tokenFormMax)
 	token := strings.TrimSpace(r.PostFormValue("token"))
-	if _, ok := l.control.tokens.Load().find(token); !ok {
-		l.show(w, r, http.StatusForbidden, "This token is not valid here. Ask an operator of the region for a new one.")
+	if _, err := l.tokens(token); err != nil {
+		l.show(w, r, http.StatusForbidden,
+			fmt.Sprintf("This token is not valid here: %v. Ask an operator of the region for a new one.", err))
 		return
 	}
 	l.enter(w, r, token, tokenRemember, r.PostFormValue("next"))

@@ -106,8 +106,8 @@ func TestNodesShareACookieSecret(t *testing.T) {
 		Rules:        []Rule{{Reader, "sub", "7"}},
 	}
 
-	one, err1 := New(nil, &cfg)
-	other, err2 := New(nil, &cfg)
+	one, err1 := New(&cfg)
+	other, err2 := New(&cfg)
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestNodesShareACookieSecret(t *testing.T) {
 
 	for _, weak := range []string{cfg.CookieSecret[1:], cfg.Secret} {
 		cfg.CookieSecret = weak
-		if _, err := New(nil, &cfg); err == nil {
+		if _, err := New(&cfg); err == nil {
 			t.Errorf("%q is accepted as the secret for cookies", weak)
 		}
 	}
@@ -131,7 +131,7 @@ func TestNodesShareACookieSecret(t *testing.T) {
 // there.
 func signInAt(t *testing.T, p *fakeProvider, c *Control, meanwhile func()) *http.Response {
 	t.Helper()
-	h, err := NewLogin(c)
+	h, err := NewLogin(c, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -105,7 +105,7 @@ func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) s
 
 func (p *fakeProvider) control(t *testing.T) *Control {
 	t.Helper()
-	c, err := New(nil, &Provider{
+	c, err := New(&Provider{
 		Issuer: p.URL,
 		Client: "bizra",
 		Secret: "s",
@@ -189,7 +189,7 @@ func TestWrongProviders(t *testing.T) {
 		{Issuer: "https://x", Rules: rules},
 		{Issuer: "https://x", Client: "c"},
 	} {
-		if _, err := New(nil, &p); err == nil {
+		if _, err := New(&p); err == nil {
 			t.Errorf("%+v is accepted", p)
 		}
 	}
@@ -200,7 +200,7 @@ func TestLoginAtAProvider(t *testing.T) {
 	p := newFakeProvider(t)
 	const usualInfo = `{"sub":"7"}`
 	p.info = usualInfo
-	h, err := NewLogin(p.control(t))
+	h, err := NewLogin(p.control(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,8 @@
 // Package access finds out who sent a request, and the role of this person or program.
 //
-// A [Control] accepts three kinds of credentials: tokens from a file, tokens of an OpenID Connect provider, and cookies
-// of people who signed in with either. It stores no sessions, so all nodes with the same options and cookie secret
-// accept the same credentials. Package api decides what each role may do.
+// [Grants] knows the logins and tokens that the region's ledger records. A [Control] knows the people of an OpenID
+// Connect provider, by their tokens and cookies. Neither stores sessions, and neither needs a leader. Package api
+// decides what each role may do.
 package access
 
 import (
@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
 )
 
 // Role says what a sender may do. Each role includes those before it.
@@ -20,14 +19,14 @@ type Role int
 
 // The roles. The zero value may do nothing.
 const (
-	Anybody  Role = iota + 1 // without a token
+	Anybody  Role = iota + 1 // without a credential
 	Agent                    // a program that sends proofs and reads the state of the region
 	Reader                   // also reads what agents sent
 	Approver                 // also sends approvals of calls
 	Operator                 // also sends actions that only operators may sign
 )
 
-// Roles lists the roles that a token can have.
+// Roles lists the roles that a [Rule] can give.
 func Roles() []Role { return []Role{Agent, Reader, Approver, Operator} }
 
 // String implements [fmt.Stringer].
@@ -60,26 +59,16 @@ type Identity struct {
 // ErrUnknown indicates an unknown credential.
 var ErrUnknown = errors.New("this node does not know it")
 
-// Control finds out who sent a request, and the sender's role.
+// Control knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
 type Control struct {
-	tokens   atomic.Pointer[Tokens]
 	provider *provider // nil without OpenID Connect
 }
 
-// New returns a control. p may be nil.
-func New(t Tokens, p *Provider) (*Control, error) {
-	c := &Control{}
-	c.tokens.Store(&t)
-	if p == nil {
-		return c, nil
-	}
-	var err error
-	c.provider, err = newProvider(*p)
-	return c, err
+// New returns the control for a provider. It does not connect yet.
+func New(p *Provider) (*Control, error) {
+	checked, err := newProvider(*p)
+	return &Control{provider: checked}, err
 }
-
-// TakeTokens replaces the tokens from the file by those of another control.
-func (c *Control) TakeTokens(from *Control) { c.tokens.Store(from.tokens.Load()) }
 
 // SetRules replaces the rules that give roles to people of the provider. Logins that used a rule that is gone end.
 func (c *Control) SetRules(rules []Rule) {
@@ -97,11 +86,9 @@ func (c *Control) IsPublicHost(name string) bool {
 	return err == nil && name != "" && strings.EqualFold(callback.Hostname(), name)
 }
 
-// Identify returns the owner of a token or of a cookie's value. The error matches [ErrUnknown] or [ErrProvider].
+// Identify returns the person behind a token of the provider or a cookie's value.
+// The error matches [ErrUnknown] or [ErrProvider].
 func (c *Control) Identify(ctx context.Context, credential string) (Identity, error) {
-	if id, ok := c.tokens.Load().find(credential); ok {
-		return id, nil
-	}
 	if c.provider == nil {
 		return Identity{}, ErrUnknown
 	}

@@ -122,7 +122,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 	}
 
 	origin := checkpoint.Origin(conn.policy.Federation, conn.policy.Region)
-	token, err := wire.ReaderToken(conn.key, origin, time.Now().Add(tokenLasts))
+	token, err := wire.KeyToken(conn.key, origin, time.Now().Add(tokenLasts))
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package api_test
 import (
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,32 +16,38 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// withRoles returns a configuration in which each role has a token, which is also its cookie.
-func withRoles(t *testing.T) (api.Config, map[access.Role]string) {
-	t.Helper()
-	secrets, file := map[access.Role]string{access.Anybody: ""}, ""
+// withRoles returns a configuration in which strangers have no role, and the [fake]'s token for each role.
+func withRoles() (api.Config, map[access.Role]string) {
+	secrets := map[access.Role]string{access.Anybody: ""}
 	for _, role := range access.Roles() {
-		secret, line, err := access.NewToken("ada-"+role.String(), role)
-		if err != nil {
-			t.Fatal(err)
-		}
-		secrets[role], file = secret, file+line
+		secrets[role] = "bizra_" + role.String()
 	}
-
-	tokens, err := access.ParseTokens([]byte(file))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	c, err := access.New(tokens, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	cfg := readers()
-	cfg.Access = c
-	return cfg, secrets
+	return api.Config{Origin: origin, Access: new(access.Control)}, secrets
 }
+
+const readerToken = "bizra_reader"
+
+func loginKey(role access.Role) *pci.PrivateKey { return fsmtest.Key("login-" + role.String()) }
+
+func (f *fake) OpenRegistration() bool { return !f.closed }
+
+func (f *fake) Token(secret string) (access.Identity, error) {
+	role, err := access.ParseRole(strings.TrimPrefix(secret, "bizra_"))
+	if err != nil {
+		return access.Identity{}, access.ErrUnknown
+	}
+	if f.revoked.Load() {
+		return access.Identity{}, access.ErrEnded
+	}
+	return access.Identity{Name: "ada-" + role.String(), Role: role}, nil
+}
+
+var logins = map[[32]byte]string{
+	loginKey(access.Reader).Public():   readerToken,
+	loginKey(access.Operator).Public(): "bizra_operator",
+}
+
+func (f *fake) Login(key [32]byte) (access.Identity, error) { return f.Token(logins[key]) }
 
 func proofOf(t *testing.T, action string) string {
 	t.Helper()
@@ -57,7 +64,7 @@ func proofOf(t *testing.T, action string) string {
 
 // TestRoles checks that a token allows exactly what its role may do.
 func TestRoles(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{}, cfg)
 	for _, c := range []struct {
 		method, target, body string
@@ -108,17 +115,59 @@ func TestRoles(t *testing.T) {
 	if lines := strings.Split(w.Body.String(), "\n"); len(lines) != 3 || !strings.Contains(lines[0], `"status":401`) || !strings.Contains(lines[1], "SUCCESS") {
 		t.Errorf("a batch: %s", w.Body)
 	}
+}
 
-	// A reader token works here too.
-	if w := call(s, "GET", "/v1/status", "", "Authorization", bearer(reader(), client.ReaderTokenLongest/2)); w.Code != http.StatusOK {
-		t.Errorf("a reader key: %d %s", w.Code, w.Body)
+// TestEveryRouteChecksEveryKindOfSender compares each refusal with the role of the route.
+func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
+	closed, _ := newServer(t, &fake{closed: true}, withOrigin())
+	public, _ := newServer(t, &fake{}, withOrigin())
+	open, _ := newServer(t, &fake{closed: true}, api.Config{Open: true})
+	wildcard := regexp.MustCompile(`\{[a-z.]+\}`)
+
+	for who, c := range map[string]struct {
+		at   *server
+		from visitor
+		has  access.Role
+	}{
+		"a stranger on loopback":         {closed, visitor{}, access.Anybody},
+		"the token of an operator's key": {closed, visitor{token: tokenOfKey(fed.Operators["a"])}, access.Anybody},
+		"the token of a login's key":     {closed, visitor{token: tokenOfKey(loginKey(access.Operator))}, access.Anybody},
+		"a node's key":                   {closed, visitor{peer: fsmtest.Key("a-1")}, access.Agent},
+		"a reader's login":               {closed, visitor{peer: loginKey(access.Reader)}, access.Reader},
+		"an operator's login":            {closed, visitor{peer: loginKey(access.Operator)}, access.Operator},
+		"an operator's key in public":    {public, visitor{peer: fed.Operators["a"]}, access.Agent},
+		"a peer of an open node":         {open, visitor{peer: fsmtest.Key("a-1")}, access.Agent},
+		"a stranger at an open address":  {open, visitor{}, access.Operator},
+	} {
+		for pattern, needs := range api.RouteRoles() {
+			target := wildcard.ReplaceAllString(strings.TrimSuffix(pattern, "{$}"), knownDigest)
+			w := c.from.ask(c.at, http.MethodGet, target, "")
+			if w.Code == http.StatusMethodNotAllowed {
+				w = c.from.ask(c.at, http.MethodPost, target, "{}")
+			}
+			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
+
+			// A wrong parameter is refused first. Routes for lower roles may also ask for a certain key.
+			tooMuch := c.has < needs && !refused && w.Code != http.StatusBadRequest
+			tooLittle := c.has >= max(needs, access.Reader) && needs > access.Anybody && refused
+			if tooMuch || tooLittle {
+				t.Errorf("%s has the role %v, and %s needs %v: %d %.200s", who, c.has, pattern, needs, w.Code, w.Body)
+			}
+		}
+
+		// A page reads through other routes, with the visitor's role.
+		page := c.from.ask(c.at, http.MethodGet, "/ledger/7", "")
+		readsAll := page.Code == http.StatusOK && !strings.Contains(page.Body.String(), "Only readers see")
+		if calls := c.from.ask(c.at, http.MethodGet, "/activity", ""); c.has == access.Agent && (readsAll || calls.Code != http.StatusForbidden) {
+			t.Errorf("%s reads more through pages: whole entries %v, calls with status %d", who, readsAll, calls.Code)
+		}
 	}
 }
 
 // TestPagesNeedLogin: a browser without a cookie is sent to the login page. With a cookie, it sees what the role may
 // see.
 func TestPagesNeedLogin(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{}, cfg)
 	if w := call(s, "GET", "/activity?since=7d", "", "Accept", "text/html"); w.Code != http.StatusSeeOther || w.Header().Get("Location") != "/login?next=%2Factivity%3Fsince%3D7d" {
 		t.Errorf("without a cookie: %d to %q", w.Code, w.Header().Get("Location"))
@@ -149,7 +198,7 @@ func TestPagesNeedLogin(t *testing.T) {
 // TestTokenRate: a token has its own limit, from any address.
 func TestTokenRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time, a stall would refill the limit
-		cfg, secrets := withRoles(t)
+		cfg, secrets := withRoles()
 		cfg.RequestsPerSecond = 5
 		s, _ := newServer(t, &fake{}, cfg)
 		codes := ""

@@ -43,9 +43,9 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	}
 
 	empty := &testregion.Region{Machine: machine}
-	open, _ := newServer(t, &fake{region: empty}, api.Config{Activity: x, OpenEntries: true}) // the ledger is empty, so that nothing is to be read first
+	open, _ := newServer(t, &fake{region: empty}, api.Config{Activity: x, Open: true}) // the ledger is empty, so that nothing is to be read first
 	closed, _ := newServer(t, &fake{}, api.Config{Activity: x})
-	none, _ := newServer(t, &fake{}, api.Config{OpenEntries: true})
+	none, _ := newServer(t, &fake{}, api.Config{Open: true})
 	for _, c := range []struct {
 		server *server
 		target string
@@ -97,8 +97,8 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 		}
 		<-time.After(time.Until(time.UnixMilli(first.ClockMillis()).Add(time.Hour)))
 
-		behind, _ := newServer(t, &fake{region: r}, api.Config{Activity: stuck, OpenEntries: true})
-		current, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
+		behind, _ := newServer(t, &fake{region: r}, api.Config{Activity: stuck, Open: true})
+		current, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
 		missing := fmt.Sprint(r.Machine.Size())
 		for _, c := range []struct {
 			target string

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -38,6 +39,11 @@ const (
 //   - A context's error: the outcome is unknown.
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
+	// Login and Token are those of [access.Grants].
+	Login(key [32]byte) (access.Identity, error)
+	Token(secret string) (access.Identity, error)
+	// OpenRegistration reports whether anybody may register an agent.
+	OpenRegistration() bool
 	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
 	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
 	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -18,7 +17,6 @@ import (
 const (
 	HeaderBytesMax           = 16 << 10 // request line and headers
 	pathIDBytesMax           = 256      // length of a digest, an envelope id or a session id in a path
-	readersMax               = 1024
 	RequestsPerSecondDefault = 1000
 	bundlesReadMax           = 4 // bundles of entries that are read at the same time
 	// net/http allows this much more than Server.MaxHeaderBytes.
@@ -59,14 +57,14 @@ type Config struct {
 	// There is no limit for addresses of this machine.
 	RequestsPerSecond int
 
-	// Access controls what each sender may do. Without it, everybody may do everything except read entries.
+	// Access lets people sign in at an OpenID provider. It may be nil. With it, open registration gives no role to
+	// senders without a credential.
 	Access *access.Control
-	// Origin is the origin line without a generation: <federation>/<region>. Reader tokens must name it.
+	// Origin is the origin line without a generation: <federation>/<region>. Key tokens must name it.
 	Origin string
-	// Readers are the public keys whose tokens give access to ledger entries.
-	Readers [][32]byte
-	// OpenEntries lets everyone read ledger entries with their payloads.
-	OpenEntries bool
+	// Open gives the role operator to all who reach the HTTP address, and to the members that pass proofs on. Other
+	// libp2p peers gain nothing. It is for trials, tests, and addresses that only the node's owner can reach.
+	Open bool
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 	// Activity is the index of agents' calls, or nil.
@@ -92,12 +90,8 @@ func (c Config) validate() error {
 	if c.Registry == nil {
 		return errors.New("api: Registry is missing")
 	}
-	if c.OpenEntries && c.Access != nil {
-		return errors.New(
-			"api: OpenEntries lets everybody read entries, and Access only those with a token: choose one")
-	}
-	if len(c.Readers) > readersMax {
-		return fmt.Errorf("api: %d Readers: at most %d", len(c.Readers), readersMax)
+	if c.Open && c.Access != nil {
+		return errors.New("api: Open admits everybody, and Access only people who sign in: choose one")
 	}
 	return nil
 }

@@ -17,8 +17,7 @@ func TestConfig(t *testing.T) {
 		says string
 	}{
 		"no registry":   {api.Config{}, "Registry"},
-		"open, and not": {api.Config{Registry: reg(), OpenEntries: true, Access: &access.Control{}}, "OpenEntries"},
-		"many readers":  {api.Config{Registry: reg(), Readers: make([][32]byte, 1025)}, "Readers"},
+		"open, and not": {api.Config{Registry: reg(), Open: true, Access: &access.Control{}}, "Open"},
 	} {
 		if _, err := api.New(&fake{}, c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an error that names %s", name, err, c.says)

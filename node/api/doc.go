@@ -7,10 +7,9 @@
 //   - No request uses more than the limits of [Config].
 //   - A panic ends the request, not the node.
 //
-// The [Backend] decides everything about proofs. Writes are authorized by their signatures. Payloads in ledger entries
-// are only shown to senders with the role reader, unless the configuration opens them. Without [Config.Access],
-// everyone who reaches the address can read everything else, so the default address is a loopback one. The API uses
-// HTTP/1.1, over TLS if the node has a certificate.
+// The [Backend] decides everything about proofs. Each route needs a role, which comes from a login, a token, a libp2p
+// key or the private socket. What an operator or an approver signed needs that role besides the signature. Payloads are
+// shown only to readers and to their agent. The API uses HTTP/1.1, over TLS if the node has a certificate.
 //
 // net/http itself refuses malformed requests and too long headers, in plain text. docs/reference/http.md is the
 // reference for clients. openapi.json describes each endpoint; it is written from the routes that the server uses.

@@ -70,7 +70,7 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4]), *head, "")
 	}
 
-	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
+	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
 	return s, steps
 }
 
@@ -223,7 +223,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 		want = append(want, text)
 	}
 
-	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
+	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
 	var got []string
 	for _, e := range answerOf[client.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
 		got = append(got, e.Sent.Reason)
@@ -241,7 +241,7 @@ func TestEntriesOfChildrenAreListed(t *testing.T) {
 	r.Accept(child.Anchor("b", fed.Document, "a", r.Now))
 	child.Ledger[7] = []byte("rewritten")
 	r.Submit(child.Anchor("b", fed.Document, "a", r.Now))
-	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
+	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
 	for query, want := range map[string]string{
 		"action=child.register":  "child.register leaf ;",
 		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;",

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,7 +45,9 @@ type fake struct {
 	refuse   func(c api.Consistency) error // a view
 	adopt    func(envelope, document []byte) (api.ProofResult, error)
 	ready    error
-	open     int // views
+	closed   bool        // registration is
+	revoked  atomic.Bool // all logins and tokens are
+	open     int         // views
 	region   *testregion.Region
 	size     int64 // entries; 0: 42
 	covers   int64 // entries that the newest certificate covers

@@ -107,7 +107,7 @@ func FuzzTilePath(f *testing.F) {
 	}
 
 	backend, _ := certifiedLedger(f)
-	s, _ := newServer(f, backend, api.Config{OpenEntries: true})
+	s, _ := newServer(f, backend, api.Config{Open: true})
 	f.Fuzz(func(t *testing.T, path string) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = "/tile/" + path

@@ -16,61 +16,25 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// replaceTokens gives a control the tokens of a file.
-func replaceTokens(t *testing.T, c *access.Control, file string) {
-	t.Helper()
-	tokens, err := access.ParseTokens([]byte(file))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fresh, err := access.New(tokens, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.TakeTokens(fresh)
-}
-
 // TestRequestsEndWithTheirCredential takes each kind of credential back while each kind of long request is open.
 func TestRequestsEndWithTheirCredential(t *testing.T) {
 	const open = 5 * time.Second
-	secret, line, err := access.NewToken("bob", access.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	token := func() string { return "Authorization: Bearer " + secret }
-	deleted := func(t *testing.T, c *access.Control, _ *api.Server) { replaceTokens(t, c, "") }
-	for how, tt := range map[string]struct {
-		header func() string
-		end    func(*testing.T, *access.Control, *api.Server)
-	}{
-		"a deleted token":       {token, deleted},
-		"the cookie of a token": {func() string { return "Cookie: bizra-session=" + secret }, deleted},
-		"a lower role": {token, func(t *testing.T, c *access.Control, _ *api.Server) {
-			replaceTokens(t, c, strings.Replace(line, " reader ", " agent ", 1))
-		}},
-		"a removed reader key": {
-			func() string { return "Authorization: " + bearer(reader(), time.Hour) },
-			func(_ *testing.T, _ *access.Control, s *api.Server) { _ = s.SetReaders(nil) },
-		},
-		"an expired token": {
-			func() string { return "Authorization: " + bearer(reader(), open+time.Second) },
-			func(*testing.T, *access.Control, *api.Server) { <-time.After(time.Second) },
-		},
+	for how, header := range map[string]string{
+		"a token":               "Authorization: Bearer " + readerToken,
+		"the cookie of a token": "Cookie: bizra-session=" + readerToken,
 	} {
 		for _, target := range []string{
 			"/v1/events", "/network", "/v1/proofs/" + strings.Repeat("0", 64) + "?wait=attested",
 		} {
-			cfg, _ := withRoles(t)
-			replaceTokens(t, cfg.Access, line)
+			cfg, _ := withRoles()
 			f := &fake{size: 10}
-			inBubble(t, f, cfg, func(t *testing.T, l *pipeListener, s *api.Server) {
+			inBubble(t, f, cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				c, ended := mustDial(t, l), make(chan string, 1)
 				defer c.Close()
 
 				go func() {
 					fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: %s\r\n%s\r\n\r\n",
-						target, client.MediaEvents, tt.header())
+						target, client.MediaEvents, header)
 					res, err := http.ReadResponse(bufio.NewReader(c), nil)
 					if err != nil {
 						ended <- err.Error()
@@ -87,7 +51,7 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 				}
 
 				synctest.Wait()
-				tt.end(t, cfg.Access, s)
+				f.revoked.Store(true)
 				f.move(func() { f.size = 12 })
 				select {
 				case got := <-ended:
@@ -116,21 +80,21 @@ func (w revokingWriter) Write(text []byte) (int, error) {
 
 func TestADownloadEndsWithItsCredential(t *testing.T) {
 	f, _ := certifiedLedger(t)
-	s, _ := newServer(t, f, readers())
-	token := bearer(reader(), time.Hour)
+	s, _ := newServer(t, f, withOrigin())
+	token := "Bearer " + readerToken
 	whole := call(s, "GET", "/tile/entries/001", "", "Authorization", token)
 	r, w := httptest.NewRequest(http.MethodGet, "/tile/entries/001", nil), httptest.NewRecorder()
 	r.Header.Set("Authorization", token)
-	s.Handler().ServeHTTP(revokingWriter{w, func() { _ = s.SetReaders(nil) }}, r)
+	s.Handler().ServeHTTP(revokingWriter{w, func() { f.revoked.Store(true) }}, r)
 	if w.Code != http.StatusOK || w.Body.Len() >= whole.Body.Len() {
-		t.Errorf("status %d; a reader whose key was removed during the download got %d of %d bytes",
+		t.Errorf("status %d; a reader whose token was revoked during the download got %d of %d bytes",
 			w.Code, w.Body.Len(), whole.Body.Len())
 	}
 }
 
 func TestProxiesKeepNothingThatNeedsAToken(t *testing.T) {
 	f, _ := certifiedLedger(t)
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, f, cfg)
 	w := call(s, "GET", "/tile/0/000", "", "Authorization", "Bearer "+secrets[access.Agent])
 	if control := w.Header().Get("Cache-Control"); w.Code != http.StatusOK || strings.Contains(control, "public") {

@@ -6,7 +6,10 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
+
+	"github.com/bizra/bizra/internal/socketpath"
 )
 
 const socketMode = 0o600
@@ -41,4 +44,49 @@ func ListenSocket(path string) (net.Listener, error) {
 		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), l.Close())
 	}
 	return l, nil
+}
+
+// ListenPrivate is [ListenSocket] for a path of any length. A [Server] treats its connections as an operator's login,
+// because a user who can open the socket can also read the node's keys and its ledger.
+func ListenPrivate(path string) (net.Listener, error) {
+	// A new socket has the mode of the umask for a moment. It spends that time where no other user can reach it.
+	hidden, err := os.MkdirTemp(filepath.Dir(path), ".s")
+	if err != nil {
+		return nil, fmt.Errorf("listen on %s: %w", path, err)
+	}
+	defer func() { _ = os.RemoveAll(hidden) }() // an empty folder does no harm
+
+	fresh := filepath.Join(hidden, "s")
+	l, err := socketpath.With(fresh, ListenSocket)
+	if err != nil {
+		return nil, err
+	}
+	if socket, ok := l.(*net.UnixListener); ok {
+		socket.SetUnlinkOnClose(false) // its first name may be another user's by then
+	}
+
+	if err := os.Rename(fresh, path); err != nil {
+		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), l.Close())
+	}
+	return privateListener{l, path}, nil
+}
+
+type privateListener struct {
+	net.Listener
+	path string
+}
+
+type privateConn struct{ net.Conn }
+
+func (l privateListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return privateConn{c}, nil
+}
+
+func (l privateListener) Close() error {
+	_ = os.Remove(l.path) // the next start replaces a socket that stays behind
+	return l.Listener.Close()
 }

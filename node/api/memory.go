@@ -8,9 +8,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	scopes "github.com/bizra/bizra/fsm/memory"
@@ -156,18 +154,14 @@ func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error)
 }
 
 // memoryReader returns the agent whose scopes a request may read, or nil if it may read all.
-// A token of an agent's key limits the request even if the entries are open, as they are on a laptop.
+// The token of an agent's key limits the request even if its connection has the role reader, as on a laptop.
 func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
-		key, err := wire.CheckReaderToken(bearerToken(r), s.cfg.Origin, time.Now())
-		hasReaderKey := err == nil && slices.Contains(*s.readers.Load(), key)
-		if !s.cfg.OpenEntries || bearerToken(r) == "" || hasReaderKey {
+		if _, err := s.identify(r, access.Reader); err == nil || bearerToken(r) == "" {
 			return nil, nil //nolint:nilnil // a reader
 		}
-		if err == nil {
-			who.key = &key
-		}
+		who.key = s.provenKey(r)
 	}
 
 	if who.key != nil {
@@ -176,8 +170,8 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 			return nil, err
 		}
 
-		// If the node has access tokens, an operator's key is not enough.
-		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.key) && s.cfg.Access == nil {
+		// An operator's key takes nothing away from a reader. Alone, it reads nothing.
+		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.key) && who.reader {
 			return nil, nil //nolint:nilnil // as a reader
 		}
 		if a, err := v.activeAgent(*who.key); !errors.Is(err, fsm.ErrNotFound) {
@@ -185,6 +179,5 @@ func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 		}
 	}
 
-	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. " +
-		"An agent proves its key with a token of `bizra token --key FILE`.")
+	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. " + provesKey)
 }

@@ -147,9 +147,9 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	m.store("bob", "team:shop", "shared", "")
 	hidden := m.store("rita", "team:shop", "ritas", "")
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	roles := m.serve(cfg)
-	open := m.serve(api.Config{OpenEntries: true, Origin: cfg.Origin})
+	open := m.serve(api.Config{Open: true, Origin: cfg.Origin})
 	plain := m.serve(api.Config{Origin: cfg.Origin})
 	alice := fsmtest.Key("agent-alice")
 	bob := fsmtest.Key("agent-bob")
@@ -173,7 +173,10 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 		{roles, visitor{peer: rita}, `{}`, "401"},
 		{roles, visitor{token: secrets[access.Agent]}, `{}`, "403"},
 		{roles, operator, `{}`, "403"},
-		{plain, operator, `{}`, "shared bobs alices"},
+		{plain, operator, `{}`, "403"},
+		{roles, visitor{peer: loginKey(access.Reader)}, `{}`, "shared bobs alices"},
+		{roles, visitor{peer: loginKey(access.Reader), token: tokenOfKey(bob)}, `{}`, "shared bobs"},
+		{open, operator, `{}`, "shared bobs alices"},
 		{plain, visitor{}, `{}`, "401"},
 		{open, visitor{}, `{}`, "shared bobs alices"},
 		{open, visitor{token: tokenOfKey(bob)}, `{}`, "shared bobs"},
@@ -205,7 +208,7 @@ func TestAnAgentThatRegisteredItselfReadsNoOwnersMemories(t *testing.T) {
 func TestNoRouteGivesAnAgentAnothersMemory(t *testing.T) {
 	m := newMemories(t)
 	id := m.store("alice", "person", marker, "")
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s := m.serve(cfg)
 	if !hasMarker(visitor{token: secrets[access.Reader]}.ask(s, http.MethodGet, "/v1/memories/"+id, "")) {
 		t.Fatal("a reader does not get the memory")

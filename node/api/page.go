@@ -37,7 +37,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		Region:   c,
 		Status:   own,
 		Log:      s.cfg.Log,
-		SignedIn: func(r *http.Request) bool { return s.cfg.Access != nil && s.cfg.Access.SessionOf(r) != "" },
+		SignedIn: func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
 	})
 	if err != nil {
 		return err
@@ -54,8 +54,13 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			anyQuery: true,
 			role:     pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
+				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
+				if s.control().SessionOf(r) != "" {
+					r, _ = s.authorize(r, access.Reader) // after a refusal, the page shows less
+				}
+
 				// This also copies the request, which is needed because the pages have their own patterns.
-				r = r.WithContext(context.WithValue(r.Context(), openKey{}, s.isOpen(r)))
+				r = r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r)))
 				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != access.Anybody {
 					return s.streamPage(w, r, pages)
 				}
@@ -84,11 +89,7 @@ func asRead(next http.Handler) http.Handler {
 }
 
 func (s *Server) addLogin(mux *http.ServeMux) error {
-	if s.cfg.Access == nil {
-		return nil
-	}
-
-	login, err := access.NewLogin(s.cfg.Access)
+	login, err := access.NewLogin(s.control(), s.backend.Token)
 	if err != nil {
 		return err
 	}
@@ -154,7 +155,7 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	var ctx context.Context = withoutValues{r.Context()}
 	if t.asNode {
-		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), openKey{}, true)
+		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), baseRoleKey{}, access.Agent)
 		ctx = context.WithValue(ctx, senderKey{}, nil) // all visitors share the answer
 	}
 
@@ -182,7 +183,7 @@ type withoutValues struct{ context.Context }
 
 func (c withoutValues) Value(key any) any {
 	switch key.(type) {
-	case callerKey, openKey, senderKey:
+	case callerKey, baseRoleKey, senderKey:
 		return c.Context.Value(key)
 	}
 	return nil

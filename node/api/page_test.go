@@ -12,7 +12,7 @@ import (
 
 // TestPagesForPeople: a user who may not read entries sees how to get access, and the state of the region.
 func TestPagesForPeople(t *testing.T) {
-	s, _ := newServer(t, &fake{}, readers())
+	s, _ := newServer(t, &fake{}, withOrigin())
 	for _, c := range []struct {
 		path   string
 		status int
@@ -46,7 +46,7 @@ func TestPagesForPeople(t *testing.T) {
 // TestWebSitesCannotReadThisMachine: a site gives its name the address 127.0.0.1, and requests what the node
 // shows to users of this machine.
 func TestWebSitesCannotReadThisMachine(t *testing.T) {
-	s, _ := newServer(t, &fake{}, api.Config{OpenEntries: true})
+	s, _ := newServer(t, &fake{}, api.Config{Open: true})
 	server := httptest.NewServer(s.Handler())
 	defer server.Close()
 

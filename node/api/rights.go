@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -27,32 +27,93 @@ func pageRole(pattern string) access.Role {
 
 // Keys of a request's context. The requests that a page sends for its contents have them too.
 type (
-	callerKey struct{} // [access.Identity] of the sender, if it was needed
-	openKey   struct{} // true if the page needed no token
+	callerKey   struct{} // [access.Identity] of the sender, if it was needed
+	baseRoleKey struct{} // [Server.baseRole] of the request for a page
 )
 
-// isOpen reports whether a request has the role agent without a token.
-func (s *Server) isOpen(r *http.Request) bool {
-	local, ok := r.Context().Value(http.LocalAddrContextKey).(interface{ Network() string })
-	overLibp2p := ok && local.Network() == networkLibp2p
-	return s.cfg.Access == nil || overLibp2p || r.Context().Value(openKey{}) == true
+// control returns what knows cookies, and people if there is an OpenID provider.
+func (s *Server) control() *access.Control { return cmp.Or(s.cfg.Access, new(access.Control)) }
+
+// baseRole returns the role that a request has without a login and without a token.
+func (s *Server) baseRole(r *http.Request) access.Role {
+	if ofPage, ok := r.Context().Value(baseRoleKey{}).(access.Role); ok {
+		return ofPage
+	}
+
+	switch {
+	case overLibp2p(r):
+		// Package p2p admits only keys that the region knows. That of a node gets no more than that of an agent.
+		return access.Agent
+	case s.cfg.Open:
+		return access.Operator
+	case s.isPublic():
+		return access.Agent
+	}
+	return access.Anybody
 }
 
-const networkLibp2p = "libp2p" // network of connections from registered agents, as in package p2p
+// isPublic reports whether strangers have the role agent, because they could register an agent anyway.
+func (s *Server) isPublic() bool { return s.cfg.Access == nil && s.backend.OpenRegistration() }
+
+// needsNoCredential reports whether a request may do what needs a role, whoever has sent it.
+func (s *Server) needsNoCredential(r *http.Request, role access.Role) bool {
+	if role <= s.baseRole(r) {
+		return true
+	}
+
+	// In a public region, the signature of an action suffices on the node's own machine.
+	isSignedAction := role > access.Reader && r.Method == http.MethodPost
+	fromThisMachine := !overLibp2p(r) && ClientAddress(r.Context()) == ""
+	return isSignedAction && fromThisMachine && s.isPublic()
+}
+
+// admitLogin identifies a libp2p peer whose key is a login. Its requests then have that role, whatever token they have.
+func (s *Server) admitLogin(r *http.Request) (*http.Request, error) {
+	id, err := s.loginOf(r)
+	if errors.Is(err, access.ErrUnknown) {
+		return r, nil
+	}
+	if err != nil {
+		return r, err
+	}
+	return s.withCaller(r, id, func() (access.Identity, error) { return s.loginOf(r) })
+}
+
+// loginOf returns the login of a request's peer. The error matches [access.ErrUnknown] if it has never had one.
+func (s *Server) loginOf(r *http.Request) (access.Identity, error) {
+	key := peerKey(r)
+	if key == nil {
+		return access.Identity{}, access.ErrUnknown
+	}
+
+	id, err := s.backend.Login([32]byte(key))
+	if errors.Is(err, access.ErrEnded) {
+		return id, failf(http.StatusForbidden,
+			"This login is not valid: %v. Ask an operator of the region for a new invitation.", err)
+	}
+	return id, err
+}
+
+// withCaller counts a request against the rate of its credential, and makes it end when again no longer confirms that.
+func (s *Server) withCaller(
+	r *http.Request, id access.Identity, again func() (access.Identity, error),
+) (*http.Request, error) {
+	if err := s.take("the login or token of " + id.Name); err != nil {
+		return r, err
+	}
+
+	holdLease(r, id.Role, again)
+	return r.WithContext(context.WithValue(r.Context(), callerKey{}, id)), nil
+}
 
 // authorize checks that the sender of a request has a role. If it had to identify the sender, the returned request has
 // the identity. about has further attributes for the log.
 func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*http.Request, error) {
-	id, known := r.Context().Value(callerKey{}).(access.Identity)
-	switch {
-	case role == access.Anybody, known && id.Role >= role && role <= access.Reader:
-		return r, nil
-	case role == access.Agent && s.isOpen(r),
-		role == access.Reader && s.cfg.OpenEntries,
-		role > access.Reader && s.cfg.Access == nil:
+	if role == access.Anybody || s.needsNoCredential(r, role) {
 		return r, nil
 	}
 
+	id, known := r.Context().Value(callerKey{}).(access.Identity)
 	if !known {
 		var err error
 		if id, err = s.identify(r, role); err != nil {
@@ -62,20 +123,18 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 			return r, err
 		}
 
-		if err := s.take("the token of " + id.Name); err != nil {
+		sent := r
+		r, err = s.withCaller(sent, id, func() (access.Identity, error) { return s.identify(sent, role) })
+		if err != nil {
 			return r, err
 		}
-
-		sent := r
-		holdLease(r, id.Role, func() (access.Identity, error) { return s.identify(sent, role) })
-		r = r.WithContext(context.WithValue(r.Context(), callerKey{}, id))
 	}
 
 	s.logAccess(r, id, role, about...)
 	if id.Role < role {
 		return r, failf(http.StatusForbidden,
 			"%s has the role %v, but this request needs the role %v. "+
-				"Ask an operator of the region for a token with that role.",
+				"Ask an operator of the region for an invitation or a token with that role.",
 			id.Name, id.Role, role)
 	}
 	return r, nil
@@ -105,45 +164,39 @@ func bearerToken(r *http.Request) string {
 	return ""
 }
 
+// identify returns the holder of a request's token or cookie. role is only for the error.
 func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity, err error) {
-	credential := bearerToken(r)
-	if credential == "" && s.cfg.Access != nil {
-		credential = s.cfg.Access.SessionOf(r)
-	}
+	credential := cmp.Or(bearerToken(r), s.control().SessionOf(r))
 	if credential == "" {
-		return id, unauthorized("This request has no %v token. An operator of the region can give you one: "+
-			"send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. "+
-			"`bizra token` makes reader tokens with a key that the node lists.",
+		return id, unauthorized("This request needs the role %v, and has no login and no token. "+
+			"Use `bizra login` with an invitation, or ask an operator of the region to run `bizra token create`. "+
+			"Send a token as Authorization: Bearer TOKEN, or set BIZRA_TOKEN.",
 			role)
 	}
 
-	key, err := wire.CheckReaderToken(credential, s.cfg.Origin, time.Now())
-	switch {
-	case err == nil && slices.Contains(*s.readers.Load(), key):
-		return access.Identity{Name: fmt.Sprintf("key %x", key[:4]), Role: access.Reader}, nil
-	case err == nil:
+	if key, err := wire.CheckKeyToken(credential, s.cfg.Origin, time.Now()); err == nil {
 		return id, failf(http.StatusForbidden,
-			"This node does not list reader key %x; ask the region's operators to add it.",
-			key)
-	case s.cfg.Access == nil:
-		return id, unauthorized(
-			"The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.",
-			err, s.cfg.Origin)
+			"This token only proves key %x, and gives no role. Ask an operator of the region for the role %v.",
+			key, role)
 	}
 
-	id, err = s.cfg.Access.Identify(r.Context(), credential)
-	if errors.Is(err, access.ErrProvider) {
+	id, err = s.backend.Token(credential)
+	if errors.Is(err, access.ErrUnknown) && s.cfg.Access != nil {
+		id, err = s.cfg.Access.Identify(r.Context(), credential)
+	}
+
+	switch {
+	case errors.Is(err, access.ErrProvider):
 		return id, &Unavailable{
 			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
 			Err:    err,
 		}
-	}
-	if err != nil {
+	case errors.Is(err, access.ErrUnknown), errors.Is(err, access.ErrEnded):
 		return id, unauthorized(
 			"The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.",
 			err)
 	}
-	return id, nil
+	return id, err
 }
 
 // checkHost returns an error if a request without a valid token comes from this machine and uses a host name that is
@@ -157,7 +210,7 @@ func (s *Server) checkHost(r *http.Request) error {
 	if !plainLoopback || name == "" || name == "localhost" || net.ParseIP(name) != nil {
 		return nil
 	}
-	if s.cfg.Access != nil && s.cfg.Access.IsPublicHost(name) {
+	if s.control().IsPublicHost(name) {
 		return nil
 	}
 	if _, err := s.identify(r, access.Agent); err == nil || errors.Is(err, access.ErrProvider) {

@@ -25,8 +25,7 @@ type route struct {
 	errors []int          // statuses of problem documents, besides those that every route can return
 	// decides is true if the response is a receipt. Its status then depends on the receipt's code.
 	decides bool
-	// role is the least role that a request needs. Without [Config.Access], everybody may do everything except read
-	// entries. Registered agents that connect over libp2p with their key have the role agent.
+	// role is the least role that a request needs; see [Server.authorize].
 	role access.Role
 	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.mayShow].
 	showsEntries bool

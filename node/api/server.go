@@ -28,7 +28,6 @@ type Server struct {
 	bodies   *sharedLimit  // bytes
 	bundles  *sharedLimit  // bytes
 	bundling chan struct{} // one slot for each bundle that is being read
-	readers  atomic.Pointer[[][32]byte]
 	conns    *connlimit.Limit
 	limiter  *access.Limiter // nil without a limit
 	waits    places
@@ -68,7 +67,6 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	server.looking = make(chan struct{}, looksMax)
 	server.stopping = make(chan struct{})
 	server.stop = sync.OnceFunc(func() { close(server.stopping) })
-	server.readers.Store(&cfg.Readers)
 	server.recalls.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
 		server.limiter = access.NewLimiter(cfg.RequestsPerSecond)
@@ -98,20 +96,14 @@ func New(backend Backend, cfg Config) (*Server, error) {
 }
 
 func connContext(ctx context.Context, c net.Conn) context.Context {
+	if _, ok := connlimit.Unwrap(c).(privateConn); ok {
+		ctx = context.WithValue(ctx, callerKey{}, access.Identity{Name: "the private socket", Role: access.Operator})
+	}
 	return connlimit.WithConn(withAddress(withPeerKey(ctx, c), c), c)
 }
 
 // Handler returns the handler for tests and for other servers. The limits on connections do not apply.
 func (s *Server) Handler() http.Handler { return s.http.Handler }
-
-// SetReaders replaces the public keys whose tokens give access to ledger entries.
-func (s *Server) SetReaders(keys [][32]byte) error {
-	if len(keys) > readersMax {
-		return fmt.Errorf("%d readers: at most %d", len(keys), readersMax)
-	}
-	s.readers.Store(&keys)
-	return nil
-}
 
 // Serve handles the connections of a listener until Shutdown, and then returns nil. It closes the listener.
 func (s *Server) Serve(l net.Listener) error { return s.serve(s.conns.Listen(l)) }

@@ -111,9 +111,13 @@ func (s *Server) withSender(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(ctx, senderKey{}, from))
 }
 
-// credentialName names the holder of a request's token or key. It returns "" for a stranger. All agents of an owner
-// have one name, so more keys bring no more shares.
+// credentialName names the holder of a request's login, token or key. It returns "" for a stranger. All agents of an
+// owner have one name, so more keys bring no more shares.
 func (s *Server) credentialName(r *http.Request) string {
+	if id, err := s.loginOf(r); err == nil {
+		return "login of " + id.Name
+	}
+
 	id, err := s.identify(r, access.Agent)
 	if err == nil {
 		return "token of " + id.Name

@@ -87,7 +87,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 	const places = 16 // each limit has room for this many of the requests below
 	large := (string(envelope(t, opening("s"))) + strings.Repeat(" ", 96<<10))[:96<<10]
 	tile := getting("/tile/entries/000.p/6")
-	open, _ := newServer(t, stalling(), api.Config{OpenEntries: true})
+	open, _ := newServer(t, stalling(), api.Config{Open: true})
 	tileBytes := int64(call(open, http.MethodGet, "/tile/entries/000.p/6", "").Body.Len())
 
 	for name, c := range map[string]struct {
@@ -96,7 +96,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 	}{
 		"requests": {api.Config{RequestsMax: places}, posting("/v1/proofs", "stall", 0), getting("/v1/policy")},
 		"streams":  {api.Config{StreamsMax: places}, getting("/v1/events"), getting("/v1/events")},
-		"bundles":  {api.Config{BundlesBytesMax: places * tileBytes, OpenEntries: true}, tile, tile},
+		"bundles":  {api.Config{BundlesBytesMax: places * tileBytes, Open: true}, tile, tile},
 		"bodies": {
 			api.Config{BodiesBytesMax: places * 33 << 10},
 			posting("/v1/proofs", large, 1),
@@ -109,8 +109,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.cfg.Origin = readers().Origin
-			c.cfg.Readers = readers().Readers
+			c.cfg.Origin = withOrigin().Origin
 
 			inBubble(t, stalling(), c.cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				clients := &crowd{listener: l}
@@ -133,7 +132,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 				}
 				unknown := fsmtest.Key("unknown")
 				expect("an unknown key", "192.0.2.1", withKey(c.probe, unknown), http.StatusTooManyRequests)
-				expect("a reader", "2001:db8::1", withKey(c.probe, reader()), http.StatusOK)
+				expect("a reader", "2001:db8::1", strings.Replace(c.probe, "\r\n", "\r\nAuthorization: Bearer "+readerToken+"\r\n", 1), http.StatusOK)
 				expect("an agent", "2001:db8::1", withKey(c.probe, fsmtest.Key("agent-alice")), http.StatusOK)
 
 				clients.leave()

@@ -18,29 +18,25 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// What an operator or an approver signed also needs a token with that role, however it reaches the node.
-
-// Credentials are what the sender of a proof has besides the signature.
-type Credentials struct {
-	Token   string
-	PeerKey []byte // public key of the libp2p peer that sent the proof, or nil
-}
+// What an operator or an approver signed also needs a login or a token with that role, however it reaches the node.
 
 type (
-	credentialsKey struct{} // [Credentials] of a request whose proofs need a role
-	peerKeyKey     struct{} // public key of the libp2p peer of a connection
+	tokenKey   struct{} // token of a request whose proofs need a role
+	peerKeyKey struct{} // public key of the libp2p peer of a connection
 )
 
-// CredentialsOf returns the credentials of a request whose proofs need a role. A member must pass them on, because
-// voters check them again.
-func CredentialsOf(ctx context.Context) (c Credentials, ok bool) {
-	c, ok = ctx.Value(credentialsKey{}).(Credentials)
-	return c, ok
+// TokenOf returns the token of a request whose proofs need a role, or "". A member must pass it on, because voters
+// check it again. A login cannot be passed on.
+func TokenOf(ctx context.Context) string {
+	token, _ := ctx.Value(tokenKey{}).(string)
+	return token
 }
 
-func withCredentials(r *http.Request) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), credentialsKey{}, Credentials{bearerToken(r), peerKey(r)}))
+func withToken(r *http.Request) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), tokenKey{}, bearerToken(r)))
 }
+
+func overLibp2p(r *http.Request) bool { return r.Context().Value(peerKeyKey{}) != nil }
 
 func withPeerKey(ctx context.Context, c net.Conn) context.Context {
 	if peer, ok := connlimit.Unwrap(c).(interface{ RemoteKey() []byte }); ok {
@@ -71,7 +67,7 @@ func roleForProof(e *pci.Envelope) access.Role {
 
 // checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
 func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request, error) {
-	if s.cfg.Access == nil && bearerToken(r) == "" && peerKey(r) == nil { // nothing to check, and nothing to pass on
+	if bearerToken(r) == "" && s.needsNoCredential(r, access.Operator) { // nothing to check, and nothing to pass on
 		return r, nil
 	}
 
@@ -83,13 +79,18 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 	if err != nil {
 		return r, err
 	}
+	return s.checkRole(r, e)
+}
+
+func (s *Server) checkRole(r *http.Request, e *pci.Envelope) (*http.Request, error) {
 	role := roleForProof(e)
 	if role == access.Anybody {
 		return r, nil
 	}
-	r = withCredentials(r)
+
+	r = withToken(r)
 	about := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
-	if role == access.Approver && s.cfg.Access != nil && peerKey(r) != nil {
+	if role == access.Approver && peerKey(r) != nil {
 		name, err := s.laptopOf(r.Context(), [32]byte(peerKey(r)), e.Sender.PublicKey)
 		if err == nil {
 			s.logAccess(r, access.Identity{Name: "agent " + name, Role: role}, role, about...)
@@ -126,31 +127,54 @@ func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string
 	return id, err
 }
 
-// StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions, or nil if cfg has no
-// tokens. It works without a [Server]. Its argument from names the peer in the log.
-func StreamCheck(
-	backend Backend, cfg Config,
-) func(ctx context.Context, from string, c Credentials, submission []byte) *pci.Reject {
-	if cfg.Access == nil {
-		return nil
-	}
+// StreamSender is a peer that uses libp2p's protocol for submissions.
+type StreamSender struct {
+	Key    [32]byte
+	Member bool   // it passes on what others have sent
+	Token  string // of the peer, or of a member's client
+}
 
+// StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions. It works without a
+// [Server]. The context must come from [decoded.NewContext].
+func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender, []byte) *pci.Reject {
 	s := &Server{cfg: cfg.withDefaults(), backend: backend}
-	s.readers.Store(&cfg.Readers)
-	return func(ctx context.Context, from string, c Credentials, submission []byte) *pci.Reject {
-		r := &http.Request{
-			Method:     http.MethodPost,
-			URL:        &url.URL{Path: "/v1/proofs"},
-			RemoteAddr: from,
-			Header:     http.Header{"Authorization": {"Bearer " + c.Token}},
-		}
-
-		_, err := s.checkSender(r.WithContext(context.WithValue(ctx, peerKeyKey{}, c.PeerKey)), submission)
+	return func(ctx context.Context, from StreamSender, submission []byte) *pci.Reject {
+		err := s.checkStream(ctx, from, submission)
 		if reject, ok := errors.AsType[*pci.Reject](err); ok || err == nil {
 			return reject
 		}
+
+		if from.Member && from.Token == "" {
+			return pci.Rejectf(pci.RejectRoleViolation,
+				"A member cannot vouch for an operator or an approver. Send this to a voter, or with a token.")
+		}
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: failed(err).Detail}
 	}
+}
+
+func (s *Server) checkStream(ctx context.Context, from StreamSender, submission []byte) error {
+	if from.Member && s.cfg.Open {
+		return nil
+	}
+
+	envelope, err := decoded.From(ctx).Add(submission)
+	if err != nil || roleForProof(envelope) == access.Anybody {
+		return err
+	}
+
+	r := &http.Request{
+		Method:     http.MethodPost,
+		URL:        &url.URL{Path: "/v1/proofs"},
+		RemoteAddr: "libp2p",
+		Header:     http.Header{"Authorization": {"Bearer " + from.Token}},
+	}
+	r, err = s.admitLogin(r.WithContext(context.WithValue(ctx, peerKeyKey{}, from.Key[:])))
+	if err != nil {
+		return err
+	}
+
+	_, err = s.checkRole(r, envelope)
+	return err
 }
 
 type addressKey struct{}

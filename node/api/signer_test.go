@@ -42,7 +42,7 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 	r.Accept(impostor.Sign("session.open", opening("s"), ""))
 
 	var log bytes.Buffer
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	cfg.Log = slog.New(slog.NewTextHandler(&log, nil))
 	f := &fake{region: r}
 	s, _ := newServer(t, f, cfg)
@@ -60,6 +60,8 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		{"an operator's key approves through a laptop", operator, laptop, "approval.grant", access.Anybody, false},
 		{"an operator with a lesser token", operator, operator, "agent.register", access.Approver, false},
 		{"an operator with the token", operator, operator, "agent.register", access.Operator, true},
+		{"an operator with a login", operator, &fsmtest.Sender{Key: loginKey(access.Operator)}, "agent.register", access.Anybody, true},
+		{"an operator's key and a reader's login", operator, &fsmtest.Sender{Key: loginKey(access.Reader)}, "access.grant", access.Anybody, false},
 		{"an approver's key", approver, approver, "approval.grant", access.Anybody, false},
 		{"an approver with the token", approver, approver, "approval.grant", access.Approver, true},
 		{"an approver on the laptop", approver, laptop, "approval.grant", access.Anybody, true},
@@ -82,7 +84,7 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 				return strings.Count(w.Body.String(), pci.Success.String()) == 2
 			},
 			"as a submission": func() bool {
-				return stream(t.Context(), "peer", api.Credentials{Token: v.token, PeerKey: peer[:]}, proof) == nil
+				return stream(t.Context(), api.StreamSender{Token: v.token, Key: peer}, proof) == nil
 			},
 		} {
 			log.Reset()
@@ -119,7 +121,7 @@ func (b *decodedCounter) Submit(ctx context.Context, raw [][]byte) ([]api.ProofR
 func TestTheCheckOfRolesPassesItsEnvelopesOn(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	backend := &decodedCounter{fake: &fake{t: t, region: r}}
-	cfg, _ := withRoles(t)
+	cfg, _ := withRoles()
 	cfg.Registry = prometheus.NewRegistry()
 	inner, err := api.New(backend, cfg)
 	if err != nil {

@@ -74,8 +74,7 @@ func (v view) visibleOwner(r *http.Request) (string, error) {
 		}
 	}
 
-	return "", who.refusal("Only readers and an owner's agents may see what it has spent. " +
-		"An agent proves its key with a token of `bizra token --key FILE`.")
+	return "", who.refusal("Only readers and an owner's agents may see what it has spent. " + provesKey)
 }
 
 // maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must

@@ -26,7 +26,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 
 	r.Accept(operator.Register("a", fed.Agent("bob", r.Now)))
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{region: r}, cfg)
 	all, alice := visitor{token: secrets[access.Reader]}, fsmtest.Key("agent-alice")
 	for _, c := range []struct {
@@ -105,7 +105,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	}
 	certify(r)
 
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	cfg.Activity = indexOf(t, r)
 	s, _ := newServer(t, &fake{region: r}, cfg)
 	sees := func(who visitor, target string) bool {

@@ -14,12 +14,12 @@ import (
 
 // An encoded slash selects the route of the hashes, whose handler must not return entries.
 func TestSecurityEncodedSlashReadsNoEntries(t *testing.T) {
-	withTokens, secrets := withRoles(t)
+	withTokens, secrets := withRoles()
 	for name, c := range map[string]struct {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {readers(), nil},
+		"nobody, at a node with reader keys": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},
@@ -34,12 +34,12 @@ func TestSecurityEncodedSlashReadsNoEntries(t *testing.T) {
 
 // A bundle contains the whole entry, and /v1/events?from=0 lists the digest of every entry.
 func TestSecurityEntriesNeedAReader(t *testing.T) {
-	withTokens, secrets := withRoles(t)
+	withTokens, secrets := withRoles()
 	for name, c := range map[string]struct {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {readers(), nil},
+		"nobody, at a node with reader keys": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},
@@ -58,7 +58,7 @@ func TestSecurityEntriesNeedAReader(t *testing.T) {
 
 // A web site gives its name the address 127.0.0.1.
 func TestSecurityWebSitesCannotReadAnyRoute(t *testing.T) {
-	for name, cfg := range map[string]api.Config{"default": readers(), "open entries": {OpenEntries: true}} {
+	for name, cfg := range map[string]api.Config{"default": withOrigin(), "open entries": {Open: true}} {
 		s, _ := newServer(t, &fake{covers: 40}, cfg)
 		server := httptest.NewServer(s.Handler())
 		for _, path := range []string{
@@ -82,7 +82,7 @@ func TestSecurityWebSitesCannotReadAnyRoute(t *testing.T) {
 
 // /static/ needs no token, so it must not lead to the pages.
 func TestSecurityStrangersHoldNoStreams(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	cfg.StreamsMax = 1
 	s, _ := newServer(t, &fake{}, cfg)
 	server := httptest.NewServer(s.Handler())
@@ -111,7 +111,7 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 
 // All users of the pages share one status, so it must not be read with the rights of whoever asks first.
 func TestSecurityStrangersDoNotShareTheStatus(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	operator := []string{"Authorization", "Bearer " + secrets[access.Operator]}
 	s, _ := newServer(t, &fake{}, cfg)
 	call(s, "GET", "/static/a/b", "")
@@ -122,10 +122,10 @@ func TestSecurityStrangersDoNotShareTheStatus(t *testing.T) {
 
 // TestWebSitesReachNoRoute tries every route with the name of a web site. Only a valid token makes the node answer.
 func TestWebSitesReachNoRoute(t *testing.T) {
-	withTokens, secrets := withRoles(t)
+	withTokens, secrets := withRoles()
 	for name, cfg := range map[string]api.Config{
-		"default":      readers(),
-		"open entries": {OpenEntries: true},
+		"default":      withOrigin(),
+		"open entries": {Open: true},
 		"tokens":       withTokens,
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, cfg)
@@ -149,7 +149,7 @@ func TestWebSitesReachNoRoute(t *testing.T) {
 
 // TestStrangersGetNoPageAndNoStream tries every route without a token. The constitution alone may name the region.
 func TestStrangersGetNoPageAndNoStream(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{}, cfg)
 	for _, target := range everyTarget("7", knownDigest, "known") {
 		for _, accept := range []string{"", "text/html", client.MediaEvents} {
@@ -171,7 +171,7 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 	provider := httptest.NewServer(http.NotFoundHandler())
 	defer provider.Close()
 
-	control, err := access.New(nil, &access.Provider{
+	control, err := access.New(&access.Provider{
 		Issuer: provider.URL, Client: "bizra", Callback: "https://bizra.example/login/callback",
 		Rules: []access.Rule{{Role: access.Reader, Claim: "groups", Value: "all"}},
 	})
@@ -197,7 +197,7 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 
 // TestWebSitesReportNoBackup sends what a form of another site does. It would silence the alert for old backups.
 func TestWebSitesReportNoBackup(t *testing.T) {
-	s, _ := newServer(t, &fake{}, api.Config{OpenEntries: true})
+	s, _ := newServer(t, &fake{}, api.Config{Open: true})
 	for site, want := range map[string]int{"": http.StatusOK, "cross-site": http.StatusForbidden} {
 		if w := call(s, http.MethodPost, "/v1/backups", "", "Sec-Fetch-Site", site); w.Code != want {
 			t.Errorf("with Sec-Fetch-Site %q: %d, want %d", site, w.Code, want)

@@ -264,7 +264,7 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 
-	return s.oneProof(withCredentials(r).Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
+	return s.oneProof(withToken(r).Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
 }

@@ -76,7 +76,7 @@ func (s *Server) entryTile(r *http.Request, a args) (*reply, error) {
 		return nil, err
 	}
 	cache := cacheReader
-	if s.cfg.OpenEntries {
+	if s.cfg.Open {
 		cache = cacheForEver
 	}
 	return s.entryBundle(r, t, cache)

@@ -24,16 +24,12 @@ import (
 
 const origin = "test/a"
 
-func reader() *pci.PrivateKey { return fsmtest.Key("reader") }
-
-func readers() api.Config {
-	return api.Config{Origin: origin, Readers: [][32]byte{reader().Public()}}
-}
+func withOrigin() api.Config { return api.Config{Origin: origin} }
 
 func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, origin, valid) }
 
 func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {
-	token, err := client.ReaderToken(key, origin, time.Now().Add(valid))
+	token, err := client.KeyToken(key, origin, time.Now().Add(valid))
 	if err != nil {
 		panic(err) // the key is in this process
 	}
@@ -89,9 +85,9 @@ func TestTiles(t *testing.T) {
 		t.Fatalf("%d entries of which %d are attested: %v", size, f.covers, err)
 	}
 
-	s, _ := newServer(t, f, readers())
+	s, _ := newServer(t, f, withOrigin())
 	last := size - 512
-	token := bearer(reader(), time.Hour)
+	token := "Bearer " + readerToken
 	for _, tt := range []struct {
 		path   string
 		status int
@@ -147,26 +143,23 @@ func TestTiles(t *testing.T) {
 	f.allClosed(t)
 }
 
-// TestEntriesNeedReader: entries need a listed reader key. Everybody may read tiles of hashes.
+// TestEntriesNeedReader: entries need the role reader. With open registration, everybody may read tiles of hashes.
 func TestEntriesNeedReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := certifiedLedger(t)
-		s, _ := newServer(t, f, readers())
-		token := bearer(reader(), time.Hour)
+		s, _ := newServer(t, f, withOrigin())
+		token := "Bearer " + readerToken
 		for name, tt := range map[string]struct {
 			header string
 			status int
 		}{
-			"none":               {"", 401},
-			"another scheme":     {"Basic dXNlcjpwYXNz", 401},
-			"no token":           {"Bearer", 401},
-			"garbage":            {"Bearer x.y.z", 401},
-			"expired":            {bearer(reader(), 0), 401},
-			"for too long":       {bearer(reader(), client.ReaderTokenLongest+time.Minute), 401},
-			"for another region": {bearerOf(reader(), "test/b", time.Hour), 401},
-			"a key not listed":   {bearer(fsmtest.Key("other"), time.Hour), 403},
-			"a listed key":       {token, 200},
-			"in small letters":   {"bearer" + strings.TrimPrefix(token, "Bearer"), 200},
+			"none":             {"", 401},
+			"another scheme":   {"Basic dXNlcjpwYXNz", 401},
+			"no token":         {"Bearer", 401},
+			"garbage":          {"Bearer x.y.z", 401},
+			"a key":            {bearer(fsmtest.Key("other"), time.Hour), 403},
+			"a reader":         {token, 200},
+			"in small letters": {"bearer" + strings.TrimPrefix(token, "Bearer"), 200},
 		} {
 			w := call(s, "GET", "/tile/entries/000", "", "Authorization", tt.header)
 			if tt.status == 200 {
@@ -185,13 +178,13 @@ func TestEntriesNeedReader(t *testing.T) {
 			}
 		}
 
-		<-time.After(2 * time.Hour)
+		f.revoked.Store(true)
 		recorded(t, call(s, "GET", "/tile/entries/000", "", "Authorization", token), 401)
 		if w := call(s, "GET", "/tile/0/000", ""); w.Code != 200 {
 			t.Errorf("a tile of hashes: %d", w.Code)
 		}
 
-		open, _ := newServer(t, f, api.Config{OpenEntries: true})
+		open, _ := newServer(t, f, api.Config{Open: true})
 		if w := call(open, "GET", "/tile/entries/000", ""); w.Code != 200 || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
 			t.Errorf("where entries are open: %d %v", w.Code, w.Header())
 		}
@@ -215,12 +208,12 @@ func (c withToken) RoundTrip(r *http.Request) (*http.Response, error) {
 // certified root.
 func TestTorchwoodReadsServer(t *testing.T) {
 	f, r := certifiedLedger(t)
-	s, _ := newServer(t, f, readers())
+	s, _ := newServer(t, f, withOrigin())
 	srv := httptest.NewServer(s.Handler())
 	defer srv.Close()
 
 	fetcher, err := torchwood.NewTileFetcher(srv.URL, torchwood.WithHTTPClient(&http.Client{
-		Transport: withToken{bearer(reader(), time.Hour)},
+		Transport: withToken{"Bearer " + readerToken},
 	}))
 	if err != nil {
 		t.Fatal(err)
@@ -263,7 +256,7 @@ func TestTorchwoodReadsServer(t *testing.T) {
 // TestBundlesBounded checks the memory limit for bundles that are being sent.
 func TestBundlesBounded(t *testing.T) {
 	f, _ := certifiedLedger(t)
-	s, reg := newServer(t, f, api.Config{OpenEntries: true, BundlesBytesMax: 256 * 65537})
+	s, reg := newServer(t, f, api.Config{Open: true, BundlesBytesMax: 256 * 65537})
 	block := make(chan struct{})
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.Handler().ServeHTTP(slow{w, block}, r)
@@ -322,12 +315,12 @@ func (s slow) Write(b []byte) (int, error) {
 // TestEncodedPathsReadNoEntries: an encoded slash selects the route of the hashes, which needs a lower role than that
 // of the entries.
 func TestEncodedPathsReadNoEntries(t *testing.T) {
-	withTokens, secrets := withRoles(t)
+	withTokens, secrets := withRoles()
 	for who, c := range map[string]struct {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {readers(), nil},
+		"nobody, at a node with reader keys": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},

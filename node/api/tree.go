@@ -118,7 +118,7 @@ func anchorOf(a *fsm.Anchor) wire.Anchor {
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	key := s.provenKey(r)
 	if key == nil {
-		return nil, unauthorized("This request needs a reader token that the child's region has signed for %s with "+
+		return nil, unauthorized("This request needs a key token that the child's region has signed for %s with "+
 			"its cosign key. Check both clocks.",
 			s.cfg.Origin)
 	}

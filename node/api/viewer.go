@@ -50,7 +50,7 @@ func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) 
 
 // provenKey returns the key that signed the request's token, else that of its libp2p peer, else nil.
 func (s *Server) provenKey(r *http.Request) *[32]byte {
-	if key, err := wire.CheckReaderToken(bearerToken(r), s.cfg.Origin, time.Now()); err == nil {
+	if key, err := wire.CheckKeyToken(bearerToken(r), s.cfg.Origin, time.Now()); err == nil {
 		return &key
 	}
 	if key := peerKey(r); key != nil {
@@ -69,7 +69,7 @@ func (s *Server) isAgent(ctx context.Context, key *[32]byte) bool {
 // activeAgent returns the agent that may sign with a key now, or [fsm.ErrNotFound].
 func (v view) activeAgent(key [32]byte) (*fsm.Agent, error) {
 	a, err := v.AgentByKey(key)
-	if err == nil && (a.PublicKey != key || a.RevokedMillis != 0) {
+	if err == nil && (a.PublicKey != key || !a.ActiveAt(time.Now().UnixMilli())) {
 		return nil, fsm.ErrNotFound
 	}
 	return a, err
@@ -94,10 +94,10 @@ func (v view) mayShow(r *http.Request, index int64) error {
 		}
 	}
 
-	return who.refusal(fmt.Sprintf("Only readers and the agent that signed entry %d may see it. "+
-		"That agent proves its key with `bizra bundle --key FILE`, or with a token of `bizra token --key FILE`.",
-		index))
+	return who.refusal(fmt.Sprintf("Only readers and the agent that signed entry %d may see it. %s", index, provesKey))
 }
+
+const provesKey = "An agent proves its key with the option --key FILE, or through an SDK."
 
 // refusal returns the error for a sender that is neither a reader nor the right agent.
 func (who viewer) refusal(rule string) error {

@@ -195,7 +195,7 @@ func indexOf(t *testing.T, r *testregion.Region) *activity.Index {
 func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 	r, ids := markedRegion(t)
 	x := indexOf(t, r)
-	withTokens, secrets := withRoles(t)
+	withTokens, secrets := withRoles()
 	bob := fsmtest.Key("agent-bob")
 	rita := fsmtest.Key("agent-rita")
 	alice := fsmtest.Key("agent-alice")
@@ -218,11 +218,11 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 		"/v1/entries", "/v1/entries/" + ids[4], "/v1/entries/" + ids[1],
 	}
 
-	for name, cfg := range map[string]api.Config{"reader keys": readers(), "tokens": withTokens} {
+	for name, cfg := range map[string]api.Config{"open registration": withOrigin(), "tokens": withTokens} {
 		cfg.Activity = x
 		s, _ := newServer(t, &fake{region: r}, cfg)
 		for _, target := range append(own, "/tile/entries/000.p/6", "/v1/activity", "/activity/"+ids[4]+"/proof", "/ledger/"+ids[4], "/ledger/"+ids[4]+"/proof") { // first, to fill any cache
-			w := visitor{token: tokenOfKey(reader())}.ask(s, http.MethodGet, target, "")
+			w := visitor{token: readerToken}.ask(s, http.MethodGet, target, "")
 			if !hasMarker(w) || strings.Contains(w.Header().Get("Cache-Control"), "public") {
 				t.Errorf("%s: a reader asks for %s: %d, Cache-Control %q: %.300s",
 					name, target, w.Code, w.Header().Get("Cache-Control"), w.Body)
@@ -230,11 +230,11 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 		}
 
 		for reads, v := range map[bool]visitor{
-			true:  {token: tokenOfKey(reader())},
+			true:  {peer: loginKey(access.Reader)},
 			false: {token: secrets[access.Agent]},
 		} {
-			if w := v.ask(s, http.MethodGet, "/sessions/alice", ""); name == "tokens" && (w.Code != http.StatusOK || hasMarker(w) != reads || strings.Contains(w.Body.String(), "--reader") == reads) {
-				t.Errorf("%s: the page of a session, with a reader key (%t): %d %s", name, reads, w.Code, w.Body)
+			if w := v.ask(s, http.MethodGet, "/sessions/alice", ""); name == "tokens" && (w.Code != http.StatusOK || hasMarker(w) != reads || strings.Contains(w.Body.String(), "bizra ui") == reads) {
+				t.Errorf("%s: the page of a session, as a reader (%t): %d %s", name, reads, w.Code, w.Body)
 			}
 		}
 
@@ -273,7 +273,7 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 
 // TestProxiesKeepNothingThatNeedsARole: a proxy would give its copy to anybody.
 func TestProxiesKeepNothingThatNeedsARole(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{covers: 40}, cfg)
 	for _, target := range everyTarget(knownDigest, "known") {
 		w := visitor{token: secrets[access.Operator]}.ask(s, http.MethodGet, target, "")
@@ -285,7 +285,7 @@ func TestProxiesKeepNothingThatNeedsARole(t *testing.T) {
 
 // TestAClientProvesItsKeys: the SDK gets the bundles of its own agents, whichever of its keys has signed.
 func TestAClientProvesItsKeys(t *testing.T) {
-	cfg, secrets := withRoles(t)
+	cfg, secrets := withRoles()
 	cfg.Origin = fed.Document.Name + "/a"
 	s, _ := newServer(t, &fake{covers: 40}, cfg)
 	node := httptest.NewServer(s.Handler())

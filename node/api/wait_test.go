@@ -85,7 +85,7 @@ func TestWaitForFinality(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fake{}
-			inBubble(t, f, api.Config{OpenEntries: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+			inBubble(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 				if c.at == 0 {
 					f.covers = c.covers
 				}
@@ -146,7 +146,7 @@ func bundleOf(t *testing.T, res *http.Response, body []byte) string {
 // TestSessionBundle: a request that waits gets the session as it was at the request, or later.
 func TestSessionBundle(t *testing.T) {
 	f := &fake{covers: 30}
-	inBubble(t, f, api.Config{OpenEntries: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+	inBubble(t, f, api.Config{Open: true}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		for target, want := range map[string]string{
 			"/v1/sessions/s/bundle":                           "entry 2 of 30, session s",
 			"/v1/sessions/t/bundle":                           "404",

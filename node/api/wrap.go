@@ -69,7 +69,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	if err != nil {
 		f := failed(err)
 		fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
-		if rt.serve != nil && s.cfg.Access != nil && f.Status == http.StatusUnauthorized && fromBrowser {
+		if rt.serve != nil && f.Status == http.StatusUnauthorized && fromBrowser {
 			http.Redirect(w, r, access.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
 			return nil
 		}
@@ -157,6 +157,11 @@ func (s *Server) admit(r *http.Request, rt *route) (*http.Request, args, error) 
 		return r, nil, err
 	}
 	if err := s.checkHost(r); err != nil {
+		return r, nil, err
+	}
+
+	r, err := s.admitLogin(r)
+	if err != nil {
 		return r, nil, err
 	}
 

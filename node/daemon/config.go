@@ -14,7 +14,6 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/witness"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
@@ -45,13 +44,14 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	cfg.Join = o.join
 	cfg.PortMap = o.portMap
 	cfg.HTTP = o.http
+	cfg.Socket = true
 	cfg.Raft = region.Config{
 		SnapshotEntries: o.snapshotEntries,
 		TrailingEntries: o.trailingEntries,
 		SealInterval:    o.sealInterval,
 	}
 
-	if o.activity && cfg.HTTP != "" {
+	if o.activity {
 		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	}
 	if err := checkAddresses(&cfg); err != nil {
@@ -188,30 +188,20 @@ func ParsePin(text string) (*[32]byte, error) {
 // setAccess reads the options that control access over HTTP.
 func (o *Options) setAccess(cfg *api.Config) (err error) {
 	cfg.RequestsPerSecond = cmp.Or(o.requestRate, -1)
-	cfg.OpenEntries = o.openEntries
-	for _, text := range o.reader {
-		key, err := federation.ParseKey(text)
-		if err != nil {
-			return usage.Errorf("--reader %q: %v; `bizra keygen` prints it", text, err)
-		}
-		cfg.Readers = append(cfg.Readers, key)
-	}
-
-	tokens, err := o.readTokens()
-	if err != nil {
-		return err
+	cfg.Open = o.openHTTP
+	if cfg.Open && !StaysHere(o.http) && !o.insecureHTTP {
+		return usage.Errorf("--open-http would show the ledger to everybody who reaches %s: "+
+			"use a loopback address, or remove the option and use `bizra token create`", o.http)
 	}
 
 	provider, err := o.provider()
-	noAccessControl := o.tokens == "" && provider == nil
-	if err != nil || noAccessControl {
+	if err != nil || provider == nil {
 		return err
 	}
-	if cfg.OpenEntries {
-		return usage.Errorf(
-			"--open-entries lets everybody read entries: remove it, or remove --tokens and --oidc-issuer")
+	if cfg.Open {
+		return usage.Errorf("--open-http lets everybody read entries: remove it, or remove --oidc-issuer")
 	}
-	if cfg.Access, err = access.New(tokens, provider); err != nil {
+	if cfg.Access, err = access.New(provider); err != nil {
 		return usage.Errorf("--oidc-issuer, --oidc-client, --oidc-role: %w", err)
 	}
 	return nil
@@ -258,25 +248,6 @@ func (o *Options) secret(option, hint string) (string, error) {
 	return strings.TrimSpace(string(secret)), nil
 }
 
-// readTokens reads the file in --tokens. If it has mistakes, the tokens of the other lines are returned with the error.
-func (o *Options) readTokens() (access.Tokens, error) {
-	path := o.tokens
-	if path == "" {
-		return nil, nil
-	}
-
-	content, err := read(path, access.TokensBytesMax, "token file", "`bizra token add` creates one")
-	if err != nil {
-		return nil, fmt.Errorf("--tokens: %w", err)
-	}
-
-	tokens, err := access.ParseTokens(content)
-	if err != nil {
-		err = fmt.Errorf("--tokens %s: %w", path, err)
-	}
-	return tokens, err
-}
-
 // logReceiver returns the receiver of the calls in a node's index.
 func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	to := otlp.ReceiverOf(otlp.Logs, o.otlpLogs, os.Getenv)
@@ -288,7 +259,7 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 	}
 	if index == "" {
 		return to, usage.Errorf(
-			"--otlp-logs sends calls from the node's index: do not use --activity=false or --http \"\"")
+			"--otlp-logs sends calls from the node's index: do not use --activity=false")
 	}
 	return to, nil
 }

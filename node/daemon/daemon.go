@@ -47,7 +47,7 @@ type Daemon struct {
 	started     *Options // from all sources, at the start
 	valid       *Options // the last ones without a mistake
 	level       slog.LevelVar
-	control     *access.Control // nil if the node has started without tokens and logins
+	control     *access.Control // nil if the node has started without an OpenID provider
 	stopProfile func() error
 	stopTuning  func()
 }
@@ -75,10 +75,8 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		}
 	}
 
-	if cfg.API.Access == nil && !StaysHere(cfg.HTTP) {
-		o.Note("bizra: everybody who can reach %s can read the state of the region; "+
-			"to restrict that, use --tokens or --oidc-issuer",
-			cfg.HTTP)
+	if cfg.API.Open && !StaysHere(cfg.HTTP) {
+		o.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http", cfg.HTTP)
 	}
 	if d.stopProfile, err = o.profile(); err != nil {
 		return nil, err

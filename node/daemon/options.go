@@ -40,10 +40,7 @@ type Options struct {
 	http, tlsCert, tlsKey string
 	insecureHTTP          bool
 	requestRate           int
-
-	reader      []string
-	openEntries bool
-	tokens      string
+	openHTTP              bool
 
 	oidcIssuer, oidcClient, oidcCallback string
 	oidcSecret, oidcCookieSecret         string // files
@@ -83,7 +80,7 @@ func NewOptions() *Options {
 		"multiaddr to announce to others instead, for a node behind NAT; may be repeated")
 	flags.BoolVar(&opts.portMap, "port-map", false, "ask the router for a port (UPnP, NAT-PMP)")
 	flags.StringVar(&opts.http, "http", HTTPDefault,
-		"address of the HTTP interface, or unix:///path of a socket; \"\" for none")
+		"address of the HTTP interface, or unix:///path of a socket; \"\" for none; logins do not need it")
 	flags.StringVar(&opts.tlsCert, "tls-cert", "",
 		"TLS certificate of the HTTP interface, with its intermediate certificates; a new file is used at once")
 	flags.StringVar(&opts.tlsKey, "tls-key", "", "key of that certificate")
@@ -97,12 +94,8 @@ func NewOptions() *Options {
 		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
 	flags.StringVar(&opts.pin, "pin", "",
 		"digest that the federation document must have (\"bizra federation show\" prints it)")
-	flags.StringArrayVar(&opts.reader, "reader", nil,
-		"public key that may read the ledger's entries over HTTP (\"bizra token\"); may be repeated")
-	flags.BoolVar(&opts.openEntries, "open-entries", false,
-		"let everybody who can reach the HTTP address read entries, with their payloads")
-	flags.StringVar(&opts.tokens, "tokens", "",
-		"file with the tokens that the HTTP interface accepts, and their roles (\"bizra token add\")")
+	flags.BoolVar(&opts.openHTTP, "open-http", false,
+		"for trials: everybody on this machine may read everything over HTTP, and operators need no login")
 	flags.StringVar(&opts.oidcIssuer, "oidc-issuer", "", "URL of the OpenID Connect provider where people sign in")
 	flags.StringVar(&opts.oidcClient, "oidc-client", "", "client ID of this region at that provider")
 	flags.StringVar(&opts.oidcSecret, "oidc-secret", "", "file with the client secret")

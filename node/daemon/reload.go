@@ -10,13 +10,11 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// Reload reads the options again, applies the level of the log, the readers, the roles and the tokens, and notes the
-// result.
+// Reload reads the options again, applies the level of the log and the roles of people, and notes the result.
 func (d *Daemon) Reload() {
 	err := d.apply()
 	d.Node.SetReloadFailed(err != nil)
@@ -28,30 +26,29 @@ func (d *Daemon) Reload() {
 }
 
 // apply reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
-// node then keeps only the readers, rules and tokens that are still written down.
+// node then keeps only the rules that are still written down.
 func (d *Daemon) apply() error {
 	now, err := d.given.Settle()
 	if err == nil {
 		_, err = now.Config()
 	}
-	if err == nil {
-		err = d.grant(now, func(string) bool { return true })
-	}
 	if err != nil {
-		return errors.Join(err, d.grant(d.valid, d.stillWritten()))
+		d.setRules(d.valid, d.stillWritten())
+		return err
 	}
 
+	d.setRules(now, func(string) bool { return true })
 	d.valid = now
 	d.level.Set(now.logLevel())
-	applied := []string{"log-level", "reader"}
+	applied := []string{"log-level"}
 	if d.control != nil {
-		applied = append(applied, "tokens", "oidc-role")
+		applied = append(applied, "oidc-role")
 	}
 
 	now.flags.VisitAll(func(f *pflag.Flag) {
 		switch {
 		case slices.Contains(applied, f.Name) || f.Value.String() == d.started.text(f.Name):
-		case f.Name == "open-entries" || f.Name == "tokens" || strings.HasPrefix(f.Name, "oidc-"):
+		case f.Name == "open-http" || strings.HasPrefix(f.Name, "oidc-"):
 			// Others may still get in.
 			err = errors.Join(err, fmt.Errorf("restart the node to change %s", f.Name))
 		default:
@@ -62,18 +59,11 @@ func (d *Daemon) apply() error {
 	return err
 }
 
-// grant gives access to the readers, rules and token file of the options for which keep returns true, and ends all
-// other access. It skips mistakes, which the caller reports.
-func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
-	var readers [][32]byte
-	for _, text := range o.reader {
-		if key, err := federation.ParseKey(text); err == nil && keep(text) {
-			readers = append(readers, key)
-		}
-	}
-
-	if err := d.Node.SetReaders(readers); err != nil || d.control == nil {
-		return err
+// setRules keeps the rules of the options for which keep returns true, and ends all others. It skips mistakes, which
+// the caller reports.
+func (d *Daemon) setRules(o *Options, keep func(value string) bool) {
+	if d.control == nil {
+		return
 	}
 
 	same := func(name string) bool {
@@ -87,16 +77,6 @@ func (d *Daemon) grant(o *Options, keep func(value string) bool) error {
 	}
 
 	d.control.SetRules(rules)
-	var tokens access.Tokens
-	if keep(o.tokens) {
-		tokens, _ = o.readTokens() // those of the valid lines
-	}
-
-	fresh, err := access.New(tokens, nil)
-	if err == nil {
-		d.control.TakeTokens(fresh)
-	}
-	return err
 }
 
 // stillWritten returns a function that reports whether a value is on the command line, in the environment, or in the

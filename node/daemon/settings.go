@@ -278,7 +278,7 @@ func Example() string {
 	var b strings.Builder
 	b.WriteString("# Configuration of `bizra node --config FILE`. " +
 		"Options on the command line and BIZRA_NODE_… variables override it.\n# `bizra node --check-config --config FILE` checks it. " +
-		"SIGHUP reads `log-level`, `reader`, `oidc-role` and the file of `tokens` again; " +
+		"SIGHUP reads `log-level` and `oidc-role` again; " +
 		"for other changes, restart the node.\n")
 	NewOptions().flags.VisitAll(func(f *pflag.Flag) {
 		if !isSetting(f) {

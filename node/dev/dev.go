@@ -160,7 +160,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			}
 
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
-			cfg.API.OpenEntries = true // these nodes are only for trying things out
+			cfg.API.Open = true // these nodes are only for trying things out
 			if len(f.Nodes) > 0 {
 				cfg.Join = f.Nodes[0].Addresses()
 			}

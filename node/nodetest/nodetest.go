@@ -61,7 +61,7 @@ func (n *Node) Up(ctx context.Context) error {
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
-	cfg.API.OpenEntries = true
+	cfg.API.Open = true
 	started, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ type governancePage struct {
 	Checks        []*tally // other reasons for which calls were stopped
 	MoreAgents    int
 	Scores        []score
-	Closed        string // address of the node, if the user may not read the calls
+	Closed        bool // the user may not read the calls
 }
 
 // series counts calls on each day of two weeks. The last day is today.
@@ -133,7 +133,7 @@ func (h *Handler) governance(q *request) (*content, error) {
 	err := p.count(q, rules, agents)
 	e, ok := errors.AsType[*client.Problem](err)
 	if ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden) {
-		p.Closed = addressOf(q.Request)
+		p.Closed = true
 		err = nil
 	}
 

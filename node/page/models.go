@@ -1,7 +1,6 @@
 package page
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -28,7 +27,7 @@ type modelsPage struct {
 	Differ        int              // audits with that verdict
 	Spending      *client.Spending // nil if the user may not read it
 	Paged         bool             // Spending is not the first page
-	Closed        string           // if the user may not read the answers: the node's address
+	Closed        bool             // the user may not read the answers
 	Fault, Broken string           // why the answers, and why this machine's backends are not known
 }
 
@@ -68,7 +67,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	recorded, err := h.cfg.Region.Calls(req.token).Models(req.Context())
 	switch {
 	case isClosed(err):
-		page.Closed = cmp.Or(req.logFlags, "--node URL")
+		page.Closed = true
 	case err != nil:
 		page.Fault = format.Capital(reasonOf(err))
 	default:

@@ -52,9 +52,6 @@ type Config struct {
 	Status *client.Client
 	// Calls reads the calls of this machine, with their commands. If it is nil, the pages show the region's calls.
 	Calls Calls
-	// Token returns a reader token for the region's calls. If it is nil, the pages use the token in the browser's
-	// request.
-	Token func(ctx context.Context) (string, error)
 	// Approvals manages the waiting calls of this machine. If it is nil, the pages say where a call can be approved.
 	Approvals Approvals
 	// Backends lists the backends of this machine's gateway. It may be nil.
@@ -272,12 +269,6 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 	if !strings.EqualFold(scheme, "Bearer") {
 		token = ""
 	}
-	if h.cfg.Token != nil {
-		var err error
-		if token, err = h.cfg.Token(r.Context()); err != nil {
-			return nil, err
-		}
-	}
 
 	req.calls = h.cfg.Region.Calls(token)
 	req.token = token
@@ -354,8 +345,7 @@ var errNoPage = errors.New("there is no such page")
 
 type failedPage struct {
 	Lead, Text string
-	Closed     bool // reading the region's calls needs a reader token
-	Address    string
+	Closed     bool // reading the region's calls needs the role reader
 }
 
 // subjectOf returns the words for the things at an address.
@@ -381,9 +371,8 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 	switch {
 	case refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden:
 		shown.status = http.StatusForbidden
-		page.Lead = "Only holders of a reader key can see the " + many + "."
+		page.Lead = "Only readers can see the " + many + "."
 		page.Closed = true
-		page.Address = addressOf(r)
 	case errors.Is(err, errNoPage):
 		shown.status = http.StatusNotFound
 		page.Lead = "There is no such page."

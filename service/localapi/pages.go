@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/page"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
@@ -22,11 +21,7 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-const (
-	healthValid  = 15 * time.Second
-	readerValid  = time.Hour
-	readerRenews = 10 * time.Minute // time before the token expires
-)
+const healthValid = 15 * time.Second
 
 // LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the
 // region.
@@ -115,41 +110,4 @@ func (c checkedCalls) Get(ctx context.Context, id string) (*client.Call, error) 
 	one := []client.Call{*call}
 	c.MarkChanged(ctx, one)
 	return &one[0], nil
-}
-
-// ReaderTokens returns a value for [page.Config.Token].
-func ReaderTokens(region *client.Client, key pci.Signer) func(context.Context) (string, error) {
-	return (&readerTokens{region: region, key: key}).get
-}
-
-// readerTokens creates reader tokens for the pages, and renews them before they expire.
-type readerTokens struct {
-	region *client.Client
-	key    pci.Signer
-
-	mu      sync.Mutex
-	token   string
-	expires time.Time
-}
-
-func (t *readerTokens) get(ctx context.Context) (string, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	if time.Until(t.expires) > readerRenews {
-		return t.token, nil
-	}
-
-	s, err := t.region.Status(ctx)
-	if err != nil {
-		return "", err
-	}
-
-	expires := time.Now().Add(readerValid)
-	token, err := client.ReaderToken(t.key, s.Federation+"/"+s.Region, expires)
-	if err == nil {
-		t.token = token
-		t.expires = expires
-	}
-	return token, err
 }

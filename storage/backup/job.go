@@ -5,20 +5,14 @@ import (
 	"errors"
 	"time"
 
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
-
-const tokenLifetime = 24 * time.Hour // of the token for one run
 
 // Job keeps a backup up to date.
 type Job struct {
 	Config // Source and Stale are set from Client
 	Client *client.Client
-	// Reader is a reader key, with which each run makes its own token. Without it, the runs use Config.Token.
-	Reader pci.Signer
 	// Note receives remarks for the operator. It may be nil.
 	Note func(format string, args ...any)
 }
@@ -28,17 +22,6 @@ func (j *Job) Run(ctx context.Context) (Report, error) {
 	cfg := j.Config
 	cfg.Source = j.Client
 	cfg.Stale = j.Client.Stale()
-	if j.Reader != nil {
-		fed, err := cfg.Stale.Federation(ctx)
-		if err != nil {
-			return Report{}, err
-		}
-		cfg.Token, err = client.ReaderToken(j.Reader, checkpoint.Origin(fed.Federation, fed.Region),
-			time.Now().Add(tokenLifetime))
-		if err != nil {
-			return Report{}, err
-		}
-	}
 
 	r, err := Run(ctx, cfg)
 	if err == nil && r.Err() == nil {

@@ -25,13 +25,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/lake/table"
 )
@@ -40,7 +37,6 @@ const (
 	commitEntries = 100_000 // A commit ends at the first certificate after this many entries.
 	conflictsMax  = 8       // in a row, while the table does not grow
 	jobsAhead     = 4       // batches that are prepared while another is used
-	tokenLifetime = 24 * time.Hour
 )
 
 // Config says which lake to export to or to verify.
@@ -51,9 +47,8 @@ type Config struct {
 	// Document is the federation document that the user trusts. Without it, the first export trusts the source, and
 	// later ones the table.
 	Document *federation.Document
-	// Token is a reader token. With a Reader key, each commit makes its own token instead.
-	Token  string
-	Reader pci.Signer
+	// Token has the role reader.
+	Token string
 	// Moved lets [Verify] accept a table that was made in another place. It then checks the files here, not those that
 	// the table names.
 	Moved bool
@@ -248,10 +243,6 @@ func (x *export) next(ctx context.Context) (signed, error) {
 // commit appends the entries up to the next certificate.
 func (x *export) commit(ctx context.Context, t *table.Table) error {
 	to, err := x.next(ctx)
-	if err == nil && x.Reader != nil {
-		x.Token, err = client.ReaderToken(x.Reader, checkpoint.Origin(to.Federation(), to.Region()),
-			time.Now().Add(tokenLifetime))
-	}
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,6 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
 )
 
@@ -203,10 +202,12 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 func TestFollow(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(10)
 	cfg, registry := s.config(), prometheus.NewRegistry()
-	cfg.Reader = fsmtest.Key("reader")
+	cfg.Token = "secret"
 	s.onEntries = func(_ tlog.Tile, token string, _ []byte) error {
-		_, err := wire.CheckReaderToken(token, s.Document().Origin("a"), time.Now())
-		return err
+		if token != cfg.Token {
+			return fmt.Errorf("the token is %q", token)
+		}
+		return nil
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()

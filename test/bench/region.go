@@ -97,9 +97,6 @@ func (r *region) federation() []*region { return append([]*region{r}, r.others..
 func (r *region) startVoter(ctx context.Context, o options, dir string, join []string) error {
 	number := len(r.voters) + 1
 	flags := forVoter(strings.Fields(o.flags), number)
-	if r.setup == setupDefaults {
-		flags = append(flags, "--open-entries") // lets the benchmark search the index
-	}
 	if r.setup == setupFollower {
 		flags = append(flags, "--tls-cert", o.certificate, "--tls-key", o.certificate)
 	}

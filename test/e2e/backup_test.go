@@ -20,7 +20,7 @@ import (
 // join.
 func TestRegionIsRestoredFromABackup(t *testing.T) {
 	t.Parallel()
-	r := bootstrapRegion(t, "--open-entries")
+	r := bootstrapRegion(t)
 	var record workload.Record
 	disaster, strike := context.WithCancel(t.Context())
 	var loading sync.WaitGroup
@@ -111,7 +111,7 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 // other nodes.
 func TestMemberIsRestored(t *testing.T) {
 	t.Parallel()
-	r := bootstrapRegion(t, "--open-entries")
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("ada", &record, r.Voters...)
 	for i := range 20 {

@@ -17,7 +17,7 @@ import (
 // proof is valid under the new document.
 func TestRegionsChangeTheirConstitution(t *testing.T) {
 	t.Parallel()
-	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c", "d")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c", "d")
 	a, d := f[0], f[3]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)

@@ -52,7 +52,7 @@ const (
 func BenchmarkGrowth(b *testing.B) {
 	proofs, voters := environment(b, "BIZRA_OPERATIONS", growthProofs), environment(b, "BIZRA_VOTERS", 1)
 	for b.Loop() {
-		flags := []string{"--log-level", "warn", "--open-entries"}
+		flags := []string{"--log-level", "warn"}
 		if proofs < growthSnapshots {
 			flags = append(flags, "--snapshot-entries", fmt.Sprint(growthSnapshotEntries))
 		}

@@ -125,7 +125,7 @@ func documentDigest(t *testing.T, r *Region) string {
 // TestLaptopFollowsItsRegion keeps a laptop while the only voter is replaced, moves, and is restored from a backup.
 func TestLaptopFollowsItsRegion(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
+	r := Bootstrap(t, Options{Voters: 1})
 	first := r.Voters[0]
 	u := newUser(t)
 	u.up()

@@ -110,7 +110,7 @@ func TestRegionFindsAPartner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	token, err := client.ReaderToken(agent.Signer.Key, policy.Federation+"/"+policy.Region, time.Now().Add(time.Hour))
+	token, err := client.KeyToken(agent.Signer.Key, policy.Federation+"/"+policy.Region, time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

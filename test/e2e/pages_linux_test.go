@@ -108,7 +108,7 @@ func TestPagesOfALaptop(t *testing.T) {
 // join, and sees the next leader after a crash. The task also checks every page, and takes the README's screenshots.
 func TestPagesOfAFederation(t *testing.T) {
 	regions := BootstrapFederation(t, Options{
-		Name: "demo", Flags: []string{"--open-entries"},
+		Name:       "demo",
 		Federation: []string{"--market-supply", "1000000", "--market-resource", "cpu=1000@0.1", "--market-resource", "gpu=64@2"},
 	}, "eu", "jp", "uk", "us")
 	eu := regions[0]

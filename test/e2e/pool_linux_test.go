@@ -91,7 +91,6 @@ func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{
 		Voters:     1,
-		Flags:      []string{"--open-entries"},
 		Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"},
 	})
 	voter, release := r.Voters[0], make(chan struct{})

@@ -18,7 +18,7 @@ import (
 // old signatures stay valid. The old voters cannot do harm if their disks reappear.
 func TestRegionIsRecovered(t *testing.T) {
 	t.Parallel()
-	r := bootstrapRegion(t, "--open-entries")
+	r := bootstrapRegion(t)
 	var record workload.Record
 	survivor, lost := r.Voters[0], r.Voters[1:]
 	member := join(t, r, survivor, "reader")
@@ -209,7 +209,7 @@ func copyFile(t *testing.T, from, to string) {
 // vote.
 func TestLostRegionContinuesItsLedger(t *testing.T) {
 	t.Parallel()
-	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c")
 	a := f[0]
 	b := f[1]
 	c := f[2]

@@ -100,7 +100,7 @@ func firstEvent(t *testing.T, node, after string) (kind, id string) {
 // where the ledger continues.
 func TestReadersLearnOfARestore(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
+	r := Bootstrap(t, Options{Voters: 1})
 	node, dir := r.Voters[0], filepath.Join(r.Dir, "backup")
 	address, serve := cachingProxy(t)
 	serve(node)

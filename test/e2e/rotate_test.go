@@ -16,7 +16,7 @@ import (
 // keys.
 func TestEveryKeyIsRotated(t *testing.T) {
 	t.Parallel()
-	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b", "c")
 	a := f[0]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)

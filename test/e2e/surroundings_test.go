@@ -2,16 +2,14 @@ package e2e
 
 import (
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -78,15 +76,10 @@ func TestIdleClientsLeaveFilesForTheStore(t *testing.T) {
 	r.Voters[0].AwaitReady()
 }
 
-// TestHangupReloadsTheConfiguration sends SIGHUP, as a service manager does. The node must continue, and use the new
-// list of readers.
+// TestHangupReloadsTheConfiguration sends SIGHUP, as a service manager does. The node must continue, and report a
+// mistake until it is corrected.
 func TestHangupReloadsTheConfiguration(t *testing.T) {
 	t.Parallel()
-	reader, err := pci.GenerateKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	settings := filepath.Join(t.TempDir(), "node.yaml")
 	write := func(text string) {
 		t.Helper()
@@ -98,29 +91,13 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 	write("min-free: 100\n")
 	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--config", settings}})
 	n := r.Voters[0]
-	read := func() error {
-		token, err := client.ReaderToken(reader, r.Name+"/"+r.Name, time.Now().Add(time.Minute))
-		if err == nil {
-			_, err = n.Client().Calls(token).List(t.Context(), client.ActivityQuery{})
-		}
-		return err
-	}
-	if err := read(); err == nil {
-		t.Fatal("a reader that no node lists reads entries")
-	}
-
 	for _, change := range []struct {
 		file, log string
-		reads     bool
+		failed    int
 	}{
-		{fmt.Sprintf("min-free: 101\nreader: %x\n", reader.Public()), "restart the node to change min-free", true},
-		{
-			fmt.Sprintf("reader: [%x, nobody]\n", reader.Public()), "was not reloaded: " + settings + ":1: --reader",
-			true,
-		},
-		{"reader: nobody\n", "was not reloaded: " + settings + ":1: --reader", false},
-		{fmt.Sprintf("reader: %x\n", reader.Public()), "reloaded the configuration", true},
-		{"", "reloaded the configuration", false},
+		{"min-free: 101\n", "restart the node to change min-free", 0},
+		{"min-fre: 1\n", "was not reloaded: " + settings + ":1:", 1},
+		{"min-free: 100\n", "reloaded the configuration", 0},
 	} {
 		write(change.file)
 		from := len(n.Log())
@@ -128,10 +105,18 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.AwaitLog(from, change.log)
-		if err := read(); (err == nil) != change.reads {
-			t.Errorf("after the file became %q, a reader gets %v", change.file, err)
+
+		metrics, _ := io.ReadAll(getWithToken(t, n.Ready.HTTP+"/metrics", "").Body)
+		if want := fmt.Sprint("\nbizra_node_reload_failed ", change.failed); !strings.Contains(string(metrics), want) {
+			t.Errorf("after the file became %q, the metrics lack %q", change.file, want)
+		}
+		for _, command := range []string{"status", "doctor"} {
+			out, _, _ := r.Bizra(command, "--node", n.Ready.HTTP)
+			if strings.Contains(out, "could not reload its configuration") != (change.failed == 1) {
+				t.Errorf("after the file became %q, %s says:\n%s", change.file, command, out)
+			}
 		}
 	}
 
-	r.Voters[0].Stop()
+	n.Stop()
 }

@@ -35,7 +35,7 @@ type Calls struct {
 	token  string
 }
 
-// Calls returns a reader for the calls of the region's agents. It needs a reader token ([ReaderToken]) unless the
+// Calls returns a reader for the calls of the region's agents. It needs a reader token unless the
 // region has opened its entries.
 func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 

@@ -6,7 +6,7 @@ import (
 )
 
 // Entries lists entries of the ledger, newest first unless the query says otherwise. They have [Entry.Sent] only if the
-// token ([ReaderToken]), or else that of the client, allows it. If the node's index lacks the newest entries, the
+// token, or else that of the client, allows it. If the node's index lacks the newest entries, the
 // result has Behind.
 func (c *Client) Entries(ctx context.Context, q EntryQuery, token string) (*Entries, error) {
 	values := query(

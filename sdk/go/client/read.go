@@ -240,7 +240,7 @@ func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
 }
 
 // Tile returns a tile of the region's ledger. Level -1 is a bundle of entries, for which the token must be a reader
-// token ([ReaderToken]), unless the region has opened its entries.
+// token, unless the region has opened its entries.
 func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
 	r := request{path: "/" + torchwood.TilePath(t), tile: true}
 	if t.L == -1 {

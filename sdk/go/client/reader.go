@@ -49,7 +49,7 @@ func (c *Client) keyToken(ctx context.Context, key pci.Signer) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return ReaderToken(key, policy.Federation+"/"+policy.Region, time.Now().Add(keyTokenLasts))
+	return KeyToken(key, policy.Federation+"/"+policy.Region, time.Now().Add(keyTokenLasts))
 }
 
 func isRefusal(err error) bool {

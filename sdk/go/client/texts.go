@@ -199,7 +199,7 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 }
 
 // Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
-// proof had none, or if they were erased. The token is a reader token ([ReaderToken]), or "" if the node has opened its
+// proof had none, or if they were erased. The token is a reader token, or "" if the node has opened its
 // entries.
 func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, error) {
 	what := "read the texts of proof " + id

@@ -124,75 +124,75 @@ type Policy wire.Policy
 
 // The constants of the HTTP API. Package [wire] describes them.
 const (
-	AdoptionBytesMax    = wire.AdoptionBytesMax
-	AlarmCertificate    = wire.AlarmCertificate
-	AlarmDiverged       = wire.AlarmDiverged
-	AlarmEvidence       = wire.AlarmEvidence
-	AlarmForked         = wire.AlarmForked
-	AlarmRefused        = wire.AlarmRefused
-	AlarmRefuses        = wire.AlarmRefuses
-	ApprovalClick       = wire.ApprovalClick
-	ApprovalSigned      = wire.ApprovalSigned
-	ApprovalStanding    = wire.ApprovalStanding
-	BatchBytesMax       = wire.BatchBytesMax
-	BatchLinesMax       = wire.BatchLinesMax
-	CallAllowed         = wire.CallAllowed
-	CallApproved        = wire.CallApproved
-	CallAsked           = wire.CallAsked
-	CallObserved        = wire.CallObserved
-	CallDenied          = wire.CallDenied
-	CallUnchecked       = wire.CallUnchecked
-	CallUnjudged        = wire.CallUnjudged
-	CallWaiting         = wire.CallWaiting
-	CertificatesMax     = wire.CertificatesMax
-	DocumentBytesMax    = wire.DocumentBytesMax
-	EventAlarm          = wire.EventAlarm
-	EventBeat           = wire.EventBeat
-	EventCertificate    = wire.EventCertificate
-	EventLocal          = wire.EventLocal
-	EventReceipt        = wire.EventReceipt
-	EventRestored       = wire.EventRestored
-	ExpiresCertificate  = wire.ExpiresCertificate
-	ExpiresInvitation   = wire.ExpiresInvitation
-	ExpiresSoon         = wire.ExpiresSoon
-	FinalityAttested    = wire.FinalityAttested
-	FinalityRoot        = wire.FinalityRoot
-	FinalityCommitted   = wire.FinalityCommitted
-	FinalityRefused     = wire.FinalityRefused
-	FirstGeneration     = wire.FirstGeneration
-	GateAction          = wire.GateAction
-	GateBudget          = wire.GateBudget
-	GateClaims          = wire.GateClaims
-	GateFATE            = wire.GateFATE
-	GateGini            = wire.GateGini
-	GateLicense         = wire.GateLicense
-	GateMarket          = wire.GateMarket
-	GateNTU             = wire.GateNTU
-	GateProof           = wire.GateProof
-	GateRules           = wire.GateRules
-	GateStep            = wire.GateStep
-	GenerationParam     = wire.GenerationParam
-	HeaderApplied       = wire.HeaderApplied
-	HeaderGeneration    = wire.HeaderGeneration
-	HeaderRequestID     = wire.HeaderRequestID
-	MediaEvents         = wire.MediaEvents
-	MediaJSON           = wire.MediaJSON
-	MediaNDJSON         = wire.MediaNDJSON
-	MediaProblem        = wire.MediaProblem
-	OutcomeAccepted     = wire.OutcomeAccepted
-	OutcomeDenied       = wire.OutcomeDenied
-	PageItemsDefault    = wire.PageItemsDefault
-	PageItemsMax        = wire.PageItemsMax
-	ProofBytesMax       = wire.ProofBytesMax
-	ReaderTokenBytesMax = wire.ReaderTokenBytesMax
-	ReaderTokenLongest  = wire.ReaderTokenLongest
-	ReasonWithheld      = wire.ReasonWithheld
-	RoleMember          = wire.RoleMember
-	RoleVoter           = wire.RoleVoter
-	SuffrageAwaited     = wire.SuffrageAwaited
-	TwinNode            = wire.TwinNode
-	TwinRegion          = wire.TwinRegion
-	WaitMax             = wire.WaitMax
+	AdoptionBytesMax   = wire.AdoptionBytesMax
+	AlarmCertificate   = wire.AlarmCertificate
+	AlarmDiverged      = wire.AlarmDiverged
+	AlarmEvidence      = wire.AlarmEvidence
+	AlarmForked        = wire.AlarmForked
+	AlarmRefused       = wire.AlarmRefused
+	AlarmRefuses       = wire.AlarmRefuses
+	ApprovalClick      = wire.ApprovalClick
+	ApprovalSigned     = wire.ApprovalSigned
+	ApprovalStanding   = wire.ApprovalStanding
+	BatchBytesMax      = wire.BatchBytesMax
+	BatchLinesMax      = wire.BatchLinesMax
+	CallAllowed        = wire.CallAllowed
+	CallApproved       = wire.CallApproved
+	CallAsked          = wire.CallAsked
+	CallObserved       = wire.CallObserved
+	CallDenied         = wire.CallDenied
+	CallUnchecked      = wire.CallUnchecked
+	CallUnjudged       = wire.CallUnjudged
+	CallWaiting        = wire.CallWaiting
+	CertificatesMax    = wire.CertificatesMax
+	DocumentBytesMax   = wire.DocumentBytesMax
+	EventAlarm         = wire.EventAlarm
+	EventBeat          = wire.EventBeat
+	EventCertificate   = wire.EventCertificate
+	EventLocal         = wire.EventLocal
+	EventReceipt       = wire.EventReceipt
+	EventRestored      = wire.EventRestored
+	ExpiresCertificate = wire.ExpiresCertificate
+	ExpiresInvitation  = wire.ExpiresInvitation
+	ExpiresSoon        = wire.ExpiresSoon
+	FinalityAttested   = wire.FinalityAttested
+	FinalityRoot       = wire.FinalityRoot
+	FinalityCommitted  = wire.FinalityCommitted
+	FinalityRefused    = wire.FinalityRefused
+	FirstGeneration    = wire.FirstGeneration
+	GateAction         = wire.GateAction
+	GateBudget         = wire.GateBudget
+	GateClaims         = wire.GateClaims
+	GateFATE           = wire.GateFATE
+	GateGini           = wire.GateGini
+	GateLicense        = wire.GateLicense
+	GateMarket         = wire.GateMarket
+	GateNTU            = wire.GateNTU
+	GateProof          = wire.GateProof
+	GateRules          = wire.GateRules
+	GateStep           = wire.GateStep
+	GenerationParam    = wire.GenerationParam
+	HeaderApplied      = wire.HeaderApplied
+	HeaderGeneration   = wire.HeaderGeneration
+	HeaderRequestID    = wire.HeaderRequestID
+	MediaEvents        = wire.MediaEvents
+	MediaJSON          = wire.MediaJSON
+	MediaNDJSON        = wire.MediaNDJSON
+	MediaProblem       = wire.MediaProblem
+	OutcomeAccepted    = wire.OutcomeAccepted
+	OutcomeDenied      = wire.OutcomeDenied
+	PageItemsDefault   = wire.PageItemsDefault
+	PageItemsMax       = wire.PageItemsMax
+	ProofBytesMax      = wire.ProofBytesMax
+	KeyTokenBytesMax   = wire.KeyTokenBytesMax
+	KeyTokenLongest    = wire.KeyTokenLongest
+	ReasonWithheld     = wire.ReasonWithheld
+	RoleMember         = wire.RoleMember
+	RoleVoter          = wire.RoleVoter
+	SuffrageAwaited    = wire.SuffrageAwaited
+	TwinNode           = wire.TwinNode
+	TwinRegion         = wire.TwinRegion
+	WaitMax            = wire.WaitMax
 )
 
 // ErrNotFound indicates something that the region does not know.
@@ -207,7 +207,7 @@ func Gates() []Gate { return wire.Gates() }
 // GateOf is [wire.GateOf].
 func GateOf(r *Receipt) Gate { return wire.GateOf(r) }
 
-// ReaderToken is [wire.ReaderToken].
-func ReaderToken(key pci.Signer, origin string, expires time.Time) (string, error) {
-	return wire.ReaderToken(key, origin, expires)
+// KeyToken is [wire.KeyToken].
+func KeyToken(key pci.Signer, origin string, expires time.Time) (string, error) {
+	return wire.KeyToken(key, origin, expires)
 }

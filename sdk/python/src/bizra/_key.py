@@ -46,6 +46,6 @@ class Key:
         return self._key.sign(message).signature.hex()
 
     def token(self, origin: str, seconds: int = 300) -> str:
-        """Returns a reader token for the region `FEDERATION/REGION`, as `bizra token` does."""
+        """Returns a token that proves this key to the region `FEDERATION/REGION`."""
         expiry = int(time.time()) + seconds
         return f"{self.public}.{expiry}." + self.sign(f"bizra-reader-v1\n{origin}\n{expiry}\n".encode())

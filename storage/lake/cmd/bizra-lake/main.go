@@ -25,7 +25,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -46,10 +45,10 @@ var version = "dev"
 
 type command struct {
 	lake.Config
-	out, errOut                                  io.Writer
-	nodes, options                               []string
-	backup, federation, readerKey, metrics, only string
-	every                                        time.Duration
+	out, errOut                       io.Writer
+	nodes, options                    []string
+	backup, federation, metrics, only string
+	every                             time.Duration
 }
 
 func main() {
@@ -102,7 +101,7 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is no
 			`and appends the new ones to the table
 LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
 		Example: "  bizra-lake export lake\n" +
-			"  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
+			"  bizra-lake export s3://audit/lake --federation federation.json --every 1m",
 	}
 
 	verify := &cobra.Command{
@@ -126,12 +125,10 @@ row that differs. With --node or --backup, it also says how far the table is beh
 		"federation document that you trust (file); without it, the first export trusts the node")
 	f.StringArrayVar(&c.options, "option", nil,
 		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
-	f.StringVar(&c.Token, "token", "", "reader token (default: $BIZRA_TOKEN)")
+	f.StringVar(&c.Token, "token", "", "token with the role reader, from \"bizra token create\" (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 
 	f = export.Flags()
-	f.StringVar(&c.readerKey, "reader-key", "",
-		"reader key (file); the command creates and renews its tokens with it, so you do not need --token")
 	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
 	f.StringVar(&c.metrics, "metrics", "",
 		"with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
@@ -164,9 +161,6 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 
 		if c.federation != "" {
 			c.Document, err = userfile.ReadDocument(c.federation)
-		}
-		if c.readerKey != "" && err == nil {
-			c.Reader, err = keyfile.Open(c.readerKey, nil)
 		}
 		if err := cmp.Or(err, c.openSource(exports)); err != nil {
 			return err

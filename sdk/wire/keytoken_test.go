@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestReaderToken(t *testing.T) {
+func TestKeyToken(t *testing.T) {
 	key := pci.NewKeyFromSeed([32]byte{7})
 	now := time.Unix(1_772_452_800, 0)
 	sign := func(key *pci.PrivateKey, expires time.Time) string {
-		token, err := wire.ReaderToken(key, "demo/eu", expires)
+		token, err := wire.KeyToken(key, "demo/eu", expires)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -23,7 +23,7 @@ func TestReaderToken(t *testing.T) {
 	}
 
 	token := sign(key, now.Add(time.Hour))
-	if got, err := wire.CheckReaderToken(token, "demo/eu", now); err != nil || got != key.Public() || len(token) > wire.ReaderTokenBytesMax {
+	if got, err := wire.CheckKeyToken(token, "demo/eu", now); err != nil || got != key.Public() || len(token) > wire.KeyTokenBytesMax {
 		t.Fatalf("token %s: key %x: %v", token, got, err)
 	}
 
@@ -36,8 +36,8 @@ func TestReaderToken(t *testing.T) {
 	}{
 		"a second before it expires": {token, "demo/eu", now.Add(time.Hour - time.Second), true},
 		"as it expires":              {token, "demo/eu", now.Add(time.Hour), false},
-		"the longest":                {sign(key, now.Add(wire.ReaderTokenLongest)), "demo/eu", now, true},
-		"a second longer":            {sign(key, now.Add(wire.ReaderTokenLongest+time.Second)), "demo/eu", now, false},
+		"the longest":                {sign(key, now.Add(wire.KeyTokenLongest)), "demo/eu", now, true},
+		"a second longer":            {sign(key, now.Add(wire.KeyTokenLongest+time.Second)), "demo/eu", now, false},
 		"never expiring":             {sign(key, time.Unix(1<<62, 0)), "demo/eu", now, false},
 		"for another region":         {token, "demo/us", now, false},
 		"another's signature":        {parts[0] + "." + parts[1] + "." + others[2], "demo/eu", now, false},
@@ -50,27 +50,27 @@ func TestReaderToken(t *testing.T) {
 		"a short key":                {parts[0][2:] + "." + parts[1] + "." + parts[2], "demo/eu", now, false},
 		"no number":                  {parts[0] + ".soon." + parts[2], "demo/eu", now, false},
 		"nothing":                    {"", "demo/eu", now, false},
-		"too long":                   {strings.Repeat("0", wire.ReaderTokenBytesMax+1), "demo/eu", now, false},
+		"too long":                   {strings.Repeat("0", wire.KeyTokenBytesMax+1), "demo/eu", now, false},
 	} {
-		if _, err := wire.CheckReaderToken(tt.token, tt.origin, tt.now); (err == nil) != tt.ok || err != nil && !errors.Is(err, wire.ErrReaderToken) {
+		if _, err := wire.CheckKeyToken(tt.token, tt.origin, tt.now); (err == nil) != tt.ok || err != nil && !errors.Is(err, wire.ErrKeyToken) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
 }
 
-// TestReaderTokenOfOpenSSL checks a token that was made with OpenSSL, as docs/reference/http.md describes.
-func TestReaderTokenOfOpenSSL(t *testing.T) {
+// TestKeyTokenOfOpenSSL checks a token that was made with OpenSSL, as docs/reference/http.md describes.
+func TestKeyTokenOfOpenSSL(t *testing.T) {
 	const key, expiry = "974f1424bfe97e12fe2803c2d699c7803d47d22ee7f13ceb830cb50ecfb1ee87", 1795566632
 	token := fmt.Sprintf("%s.%d.%s", key, expiry, "02ab1d9019b4cd308ad70817f456b146b76dde2efe8b739361ff097c588ff50e"+
 		"cfa0a3c0b142f62270a0acf2a2bacd0a8c4c1688cff55a19a42a1a203d611f0a")
-	if got, err := wire.CheckReaderToken(token, "demo/eu", time.Unix(expiry-3600, 0)); err != nil || fmt.Sprintf("%x", got) != key {
+	if got, err := wire.CheckKeyToken(token, "demo/eu", time.Unix(expiry-3600, 0)); err != nil || fmt.Sprintf("%x", got) != key {
 		t.Errorf("key %x: %v", got, err)
 	}
 }
 
-func FuzzReaderToken(f *testing.F) {
+func FuzzKeyToken(f *testing.F) {
 	now := time.Unix(1_772_452_800, 0)
-	token, err := wire.ReaderToken(pci.NewKeyFromSeed([32]byte{7}), "demo/eu", now.Add(time.Hour))
+	token, err := wire.KeyToken(pci.NewKeyFromSeed([32]byte{7}), "demo/eu", now.Add(time.Hour))
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func FuzzReaderToken(f *testing.F) {
 	f.Add(token)
 	f.Add("00.1.00")
 	f.Fuzz(func(t *testing.T, text string) {
-		if _, err := wire.CheckReaderToken(text, "demo/eu", now); err == nil && text != token {
+		if _, err := wire.CheckKeyToken(text, "demo/eu", now); err == nil && text != token {
 			t.Fatalf("accepted %q, which nobody signed", text)
 		}
 	})
