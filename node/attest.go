@@ -197,6 +197,17 @@ func (n *Node) startCertificatePoll() {
 
 func (n *Node) regionKeys() (voters.RegionKeys, error) { return n.home.RegionKeys(n.Document()) }
 
+// logKey implements [discover.Source.LogKey].
+func (n *Node) logKey() (pci.Signer, error) {
+	if !n.runsRaft() {
+		return nil, errors.New("a member does not sign for its region")
+	}
+	keys, err := n.regionKeys()
+	return keys.Log, err
+}
+
+func (n *Node) runsRaft() bool { return n.region.Load() != nil }
+
 func (n *Node) cosignKey() (pci.Signer, error) { return n.cosignKeyIn(n.Document()) }
 
 func (n *Node) cosignKeyIn(d *federation.Document) (pci.Signer, error) {

@@ -74,6 +74,7 @@ type Node struct {
 	witnesses *witness.Client // set before the HTTP API starts
 	relay     *anchor.Relay
 
+	source    *discover.Source
 	roster    *voters.Roster
 	asker     *voters.Asker
 	voteCheck *voters.VoteCheck
@@ -150,6 +151,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	}
 
 	n.state = &state{node: n}
+	n.source = &discover.Source{Read: n.Read, LogKey: n.logKey}
 	n.roster = &voters.Roster{
 		Self:     p2p.PeerID(opened.NodeKey.Public()),
 		Region:   opened.Identity.Region,
@@ -260,7 +262,7 @@ func (n *Node) startPeerManager() (err error) {
 		Bootstrap:  n.cfg.Join,
 		Invitation: n.home.Invitation,
 		Inviter:    n.invite,
-		Voters:     discover.Source(n.Read),
+		Voters:     n.source.Answer,
 		Standby:    n.isStandby,
 		Logger:     n.log,
 	})
@@ -345,7 +347,10 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
 	s.Parent = n.relay.ParentStatus()
-	return s, err
+
+	digest, digestErr := n.source.Digest()
+	s.VoterHistory = digest
+	return s, errors.Join(err, digestErr)
 }
 
 // Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the

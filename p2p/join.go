@@ -189,7 +189,7 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 	}, nil
 }
 
-// VoterSource encodes who votes in a node's region, with the changes from an index of the ledger on. addresses returns
+// VoterSource encodes the history of a region's voters from a position on, or its head for -1. addresses returns
 // those that the node knows of a peer. Every caller gets the result, because a laptop must check the voters before an
 // operator registers it.
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -36,6 +37,21 @@ func adoption(f *fsmtest.Federation, by ...*fsmtest.Sender) change {
 		c.Proofs = append(c.Proofs, s.Sign(action.FederationApprove, f.Adopts(), "").Canonical())
 	}
 	return c
+}
+
+// answerWith returns a node's answer about a history. Without a log key, the head is unsigned.
+func answerWith(res response, logKey pci.Signer, from int64) ([]byte, error) {
+	if from != headOnly {
+		return cbor.Marshal(response{Changes: pageOf(res.Changes, from)})
+	}
+
+	res.Head = headOf(res.Changes) // the changes stay in the answer, where the receiver must ignore them
+	if logKey != nil {
+		if err := res.Head.sign("a", logKey); err != nil {
+			return nil, err
+		}
+	}
+	return cbor.Marshal(res)
 }
 
 func TestOnlyOperatorsChooseVoters(t *testing.T) {
@@ -59,7 +75,6 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	rotated, two := withOperators(f, 0, other), withOperators(f, 2, operator, other)
 	add, forged := voterChange(operator, fsm.VoterAdd, node), voterChange(operator, fsm.VoterAdd, founder)
 	forged.Proofs[0] = []byte(strings.Replace(string(forged.Proofs[0]), founder.String(), node.String(), 1))
-	retired := f.Next(func(d *federation.Document) { d.Regions[0].Retired = []federation.Key{founder} })
 	recovery := func(survivor federation.Key) change {
 		return signedBy(later, action.RegionRecover, map[string]any{"region": "a", "survivor": survivor.String()})
 	}
@@ -122,8 +137,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 			},
 			true, true,
 		},
-		"added before joining":   {rotated, []change{adoption(f), add, adoption(rotated)}, true, true},
-		"retired before joining": {retired, []change{adoption(f), add, adoption(retired)}, false, true},
+		"added before joining": {rotated, []change{adoption(f), add, adoption(rotated)}, true, true},
 		"a made-up past": {
 			rotated,
 			[]change{adoption(withOperators(f, 0, third)), voterChange(third, fsm.VoterAdd, node), adoption(rotated)},
@@ -156,7 +170,9 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 
 			m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
 				Logger: slog.New(slog.DiscardHandler),
-				Voters: func(int64, func(peer.ID) []string) ([]byte, error) { return cbor.Marshal(res) },
+				Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
+					return answerWith(res, r.Fed.LogKeys["a"], from)
+				},
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -166,7 +182,6 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		answer(removed, response{}, removed)
 		answer(honest, response{Changes: []change{removal}}, honest)
 		answer(member, response{Changes: []change{voterChange(thief, fsm.VoterAdd, member.Key.Public()), refused}}, member, removed, honest)
-		answer(r.Nodes[2], response{Changes: []change{{Document: make([]byte, pageBytes)}}, More: true}) // without end
 		at := func(n *testhosts.Node) peer.AddrInfo { return peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()} }
 
 		f := NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)

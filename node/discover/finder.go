@@ -1,6 +1,7 @@
 package discover
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -24,16 +26,15 @@ import (
 
 const (
 	connectTimeout = 3 * time.Second
-	askTimeout     = 5 * time.Second  // for one page
 	askInterval    = 15 * time.Second // between two rounds, while the client is active
 	askEveryIdle   = 10 * time.Minute
-	askPause       = 2 * time.Second        // before a busy node is asked for its next page
 	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
 	// After this long without an answer, the voters may have changed, so the client begins with a round.
 	awayAfter = 150 * time.Second
-	pagesMax  = 64 // from one node
 	// A round asks the nodes that the client knows, those that they name, and those that these name.
 	passesMax = 3
+	// A request waits this long for a connection to the other voters, once most have answered.
+	dialGrace = 200 * time.Millisecond
 	hintsMax  = 8 // from one node
 )
 
@@ -46,12 +47,12 @@ var ErrNotVoter = errors.New("is not a voter of the region")
 type Finder struct {
 	host   host.Host
 	named  []peer.AddrInfo // nodes that the user named; they may be members
+	met    peer.ID         // the node that the user names in a call of Meet
 	book   *p2p.AddressBook
-	loaded string            // the summary at the start
-	wake   chan struct{}     // of Run
-	turn   chan struct{}     // held during a round
-	next   map[peer.ID]int64 // response.Next of each voter; under turn
-	up     []peer.ID         // voters that answered when they were last asked, the next one to use first; under turn
+	loaded string        // the summary at the start
+	wake   chan struct{} // of Run
+	turn   chan struct{} // held during a round
+	up     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
 
 	mu      sync.Mutex
 	history *history // replaced under turn, never changed
@@ -64,7 +65,7 @@ type Finder struct {
 	holds   map[peer.ID]*hold
 }
 
-// saved is what a client keeps between its runs. It needs no protection, because the changes are verified again.
+// saved is what a client keeps between its runs. The operators' proofs are verified again.
 type saved struct {
 	Changes []change `json:"changes"`
 	Voters  []hint   `json:"voters"`
@@ -73,6 +74,15 @@ type saved struct {
 // NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
 // is empty or damaged, the finder begins with the named nodes.
 func NewFinder(h host.Host, trusted *federation.Document, region string, named []peer.AddrInfo, state []byte) *Finder {
+	return newFinder(h, newHistory(trusted, region), named, state)
+}
+
+// NewPinnedFinder returns a finder for a client that has only an invitation. It gets the document from the named nodes.
+func NewPinnedFinder(h host.Host, pin Pin, region string, named []peer.AddrInfo) *Finder {
+	return newFinder(h, pinnedHistory(pin, region), named, nil)
+}
+
+func newFinder(h host.Host, trusted *history, named []peer.AddrInfo, state []byte) *Finder {
 	var s saved
 	if json.Unmarshal(state, &s) != nil {
 		s = saved{}
@@ -84,17 +94,32 @@ func NewFinder(h host.Host, trusted *federation.Document, region string, named [
 		book:    p2p.OpenAddressBook("", nil),
 		wake:    make(chan struct{}, 1),
 		turn:    make(chan struct{}, 1),
-		next:    map[peer.ID]int64{},
 		holds:   map[peer.ID]*hold{},
-		history: newHistory(trusted, region),
+		history: trusted,
 	}
-	if known := f.history.with(s.Changes); known.seen[known.trusted] {
+	if known := f.history.with(s.Changes); known.anchored {
 		f.history = known
 	}
 
 	f.learn(s.Voters)
 	f.loaded = f.summary()
 	return f
+}
+
+// Document returns the newest federation document that the region's voters have shown, or else the trusted one. A
+// pinned finder has none until it has found a voter.
+func (f *Finder) Document() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return cmp.Or(f.history.document, f.history.approved)
+}
+
+// Approved is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
+// cannot forge it.
+func (f *Finder) Approved() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.history.approved
 }
 
 // State returns what the finder has learned.
@@ -136,7 +161,7 @@ func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Log
 
 		f.inTurn(ctx, func() {
 			if f.isDue() {
-				f.round(ctx, f.known())
+				f.round(ctx, f.known(), connectTimeout)
 			}
 		})
 
@@ -157,9 +182,12 @@ func (f *Finder) isDue() bool {
 }
 
 // Meet asks only one node, and the voters that it names. It fails unless one of them is a voter. Call it before any
-// other method.
+// other method. The user vouches for the node, so it may show a new log key, as after a restore.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
-	f.round(ctx, []peer.AddrInfo{node})
+	f.met = node.ID
+	f.round(ctx, []peer.AddrInfo{node}, connectTimeout)
+	f.met = ""
+
 	_, err := f.chosen()
 	return err
 }
@@ -180,7 +208,7 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 		}
 		failed := len(f.up) == 0 && (f.rounds != rounds || time.Since(f.asked) < askAgain)
 		if !failed && (time.Since(f.heard) >= awayAfter || !f.connectNext(ctx)) {
-			f.round(ctx, f.known())
+			f.round(ctx, f.known(), dialGrace)
 		}
 		periodic.Wake(f.wake) // to save what is new
 		id, err = f.chosen()
@@ -209,7 +237,7 @@ func (f *Finder) connectNext(ctx context.Context) bool {
 		id := f.up[0]
 		results := map[peer.ID]error{}
 		if !p2p.Connected(f.host, id) {
-			f.askAll(ctx, []peer.AddrInfo{{ID: id}}, results)
+			f.askAll(ctx, []peer.AddrInfo{{ID: id}}, results, connectTimeout)
 		}
 		if ctx.Err() != nil || len(f.history.changes) != changes {
 			return false
@@ -277,11 +305,11 @@ func (f *Finder) known() []peer.AddrInfo {
 }
 
 // round asks nodes, and then the voters that they name. It waits for all answers, because one may say that another's
-// sender was removed.
-func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
+// sender was removed. But it stops dialing when the time grace has passed since most voters answered.
+func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
 	results := map[peer.ID]error{}
 	for pass := 0; pass < passesMax && len(nodes) > 0; pass++ {
-		nodes = f.askAll(ctx, nodes, results)
+		nodes = f.askAll(ctx, nodes, results, grace)
 	}
 
 	if ctx.Err() != nil {
@@ -336,7 +364,9 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 
 // askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new
 // addresses.
-func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error) (more []peer.AddrInfo) {
+func (f *Finder) askAll(
+	ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error, grace time.Duration,
+) (more []peer.AddrInfo) {
 	ids := []peer.ID{}
 	for _, n := range nodes {
 		for _, a := range n.Addrs {
@@ -348,15 +378,7 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 		f.host.Peerstore().AddAddrs(n.ID, append(f.book.Addresses(n.ID), n.Addrs...), time.Minute)
 	}
 
-	answers := make([]*response, len(ids))
-	errs := make([]error, len(ids))
-	var asking sync.WaitGroup
-	for i, id := range ids {
-		asking.Go(func() { answers[i], errs[i] = f.ask(ctx, id) })
-	}
-
-	asking.Wait()
-
+	answers, errs := f.askEach(ctx, ids, grace)
 	for i, id := range ids {
 		results[id] = errs[i]
 		if errs[i] == nil {
@@ -380,65 +402,72 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 	return more
 }
 
-// ask reads all pages that a node has not sent yet.
-func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
-	defer f.hold(id, lingerIdle)()
-
+// askEach asks nodes at the same time.
+func (f *Finder) askEach(ctx context.Context, ids []peer.ID, grace time.Duration) ([]*response, []error) {
 	// libp2p would not dial an address again for minutes after it failed.
-	dial, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
-	defer cancel()
+	dial, stopDials := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
+	defer stopDials()
 
-	if err := p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); err != nil {
+	voters := 0
+	for _, votes := range f.history.votes {
+		if votes {
+			voters++
+		}
+	}
+
+	answers := make([]*response, len(ids))
+	errs := make([]error, len(ids))
+	var answered atomic.Int64
+	var asking sync.WaitGroup
+	for i, id := range ids {
+		asking.Go(func() {
+			defer f.hold(id, lingerIdle)()
+			if errs[i] = p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); errs[i] != nil {
+				return
+			}
+
+			answers[i], errs[i] = f.ask(ctx, id)
+			if errs[i] == nil && f.isVoter(id) && answered.Add(1) == int64(voters/2+1) {
+				time.AfterFunc(grace, stopDials)
+			}
+		})
+	}
+
+	asking.Wait()
+	return answers, errs
+}
+
+// ask returns a node's head. If that is signed, it adds the changes that are new.
+func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
+	res, err := askHead(ctx, f.host, id)
+	if err != nil {
 		return nil, err
 	}
 
-	all := &response{Next: f.next[id]}
-	size := 0
-	for range pagesMax {
-		var page response
-		within, cancel := context.WithTimeout(ctx, askTimeout)
-		err := p2p.AskVoters(within, f.host, id, all.Next, &page)
-		cancel()
-
-		// Nodes limit the rate of pages.
-		if errors.Is(err, p2p.ErrBusy) && size > 0 && periodic.Sleep(ctx, askPause) == nil {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		for _, c := range page.Changes {
-			size += c.size()
-		}
-
-		all.Changes = append(all.Changes, page.Changes...)
-		all.Next = page.Next
-		all.Voters = page.Voters
-		if size > pagesMax*pageBytes {
-			break
-		}
-		if !page.More {
-			return all, nil
-		}
+	if from := f.history.firstUnseen(&res.Head); from < res.Head.len() && res.Head.isSigned(f.history.region) {
+		res.Changes, err = askChanges(ctx, f.host, id, &res.Head, from)
 	}
-
-	return nil, fmt.Errorf("%v sends more than %d MiB of changes", id, pagesMax*pageBytes>>20)
+	return res, err
 }
 
-// take adds the changes from a node that votes before or after them. Others could send proofs that the region has
-// refused.
+// take adds the changes from a node that votes before or after them. A removed voter still has the log key, and could
+// send proofs that the region has refused.
 func (f *Finder) take(id peer.ID, res *response) {
 	key, err := p2p.NodeKey(id)
-	next := f.history.with(res.Changes)
 	if err != nil {
 		return
 	}
-	if !f.history.isVoter(key) && !next.isVoter(key) {
+
+	was := f.history
+	namedAtFirst := !was.anchored && slices.ContainsFunc(f.named, func(n peer.AddrInfo) bool { return n.ID == id })
+	next := was.with(res.Changes)
+	if !was.acceptsKey(res.Head.LogKey, next, was.isVoter(key) || id == f.met || namedAtFirst) {
+		next = was
+	}
+	if !was.isVoter(key) && !next.isVoter(key) {
 		return
 	}
 
-	f.next[id] = res.Next
 	for _, c := range f.host.Network().ConnsToPeer(id) {
 		f.book.Confirm(id, []string{c.RemoteMultiaddr().String()})
 	}

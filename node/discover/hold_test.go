@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
@@ -37,13 +36,13 @@ func newLaptop(t *testing.T) *laptop {
 		named = append(named, peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()})
 		m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
 			Logger: log,
-			Voters: func(int64, func(peer.ID) []string) ([]byte, error) {
+			Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
 				l.asks.Add(1)
 				var res response
 				if liar := l.byzantine.Load(); liar != nil && liar != n {
 					res.Changes = []change{voterChange(r.Fed.Operator("a", hour), fsm.VoterRemove, liar.Key.Public())}
 				}
-				return cbor.Marshal(res)
+				return answerWith(res, r.Fed.LogKeys["a"], from)
 			},
 		})
 		if err != nil {

@@ -142,15 +142,6 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		})
 	}
 
-	for _, name := range s.Unretired {
-		list = append(list, Problem{
-			thisWeek, name + " no longer votes, but its key is not retired",
-			"Whoever has it reads the ledgers of all regions.",
-			"Run `bizra federation propose --from federation.json --region " + s.Region + " --retire-node " + name +
-				" --out next.json`, and propose that document.",
-		})
-	}
-
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
 		client.ExpiresInvitation: "Run `bizra federation invite`, and start the node again with the options that it " +
@@ -185,7 +176,7 @@ func (s *regionView) twinProblems() (list []Problem) {
 			"One of them runs from a copy of its home. The voters tell the second one to stop, " +
 				"because it started later.",
 			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: " +
-				"replace the node and retire its key.",
+				"replace the voter, or revoke the member.",
 		}
 		if t.Kind == client.TwinRegion {
 			p = Problem{

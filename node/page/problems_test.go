@@ -118,10 +118,6 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			"a-1 cannot sign for region a",
 		},
 		{
-			func(s *client.Status, _ *client.RegionStatus) { s.Unretired = []string{"a-4"} },
-			"a-4 no longer votes, but its key is not retired",
-		},
-		{
 			func(s *client.Status, _ *client.RegionStatus) { s.StateVersion.Newer = 9 },
 			"a-1 has an old version of bizra",
 		},

@@ -191,28 +191,12 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 
 	status.Regions = rp.Regions()
 	status.Twins = rp.twins()
-	status.Unretired = unretired(doc, status.Region, rp.Roster.Listed())
 
 	var err1, err2, err3 error
 	status.StateVersion, err1 = rp.Versions.Status()
 	status.Breakers, err2 = rp.breakerCounts()
 	status.Gaps, err3 = rp.recordGaps()
 	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
-}
-
-// unretired returns the names of a region's bootstrap voters that neither vote nor are retired. voters is empty while
-// the ledger is.
-func unretired(doc *federation.Document, name string, voters []peer.ID) (names []string) {
-	own, ok := doc.Region(name)
-	if !ok || len(voters) == 0 {
-		return nil
-	}
-	for _, v := range own.Voters {
-		if !own.IsRetired(v.NodeKey) && !slices.Contains(voters, p2p.PeerID(v.NodeKey)) {
-			names = append(names, v.Name)
-		}
-	}
-	return names
 }
 
 // limitedAgentsMax limits the agents that a node counts and throttles itself.

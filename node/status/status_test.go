@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/region"
@@ -84,17 +82,5 @@ func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 	}
 	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
 		t.Errorf("it says %q", why)
-	}
-}
-
-func TestRemovedFoundersAreNamedUntilRetired(t *testing.T) {
-	fed := fsmtest.New(1, 3)
-	founders := fed.Document.Regions[0].Voters
-	next := fed.Next(func(d *federation.Document) { d.Regions[0].Retired = []federation.Key{founders[1].NodeKey} })
-	if got := unretired(next.Document, "a", []peer.ID{p2p.PeerID(founders[0].NodeKey)}); !slices.Equal(got, []string{founders[2].Name}) {
-		t.Errorf("it names %v, want only %s", got, founders[2].Name)
-	}
-	if got := unretired(fed.Document, "a", nil); got != nil {
-		t.Errorf("a node without a ledger names %v", got)
 	}
 }

@@ -45,8 +45,8 @@ type Status struct {
 	// the last request to the embedding endpoint failed, so memories are found by their words alone
 	WordsOnly bool     `json:"words_only,omitempty"`
 	Expiries  []Expiry `json:"expiries,omitempty"`
-	// bootstrap voters that were removed, and whose keys still read the ledgers
-	Unretired []string `json:"unretired,omitempty"`
+	// digest of the removals of voters, which an invitation pins; missing if there were none
+	VoterHistory string `json:"voter_history,omitempty"`
 
 	StateVersion StateVersionStatus `json:"state_version"`
 
