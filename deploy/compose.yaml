@@ -4,6 +4,10 @@
 #   bizra federation new --name acme --regions eu --voters 3 --out acme \
 #     --address eu-1=/dns4/eu-1/tcp/4420 --address eu-2=/dns4/eu-2/tcp/4420 --address eu-3=/dns4/eu-3/tcp/4420
 #   BIZRA_HOMES=$PWD/acme BIZRA_USER=$(id -u):$(id -g) docker compose -f deploy/compose.yaml up
+#
+# The ports need a token. Make the first one through the private socket of a voter, which is in its home:
+#
+#   export BIZRA_TOKEN=$(bizra token create --name ada --role operator --node unix://$PWD/acme/eu-1/api.sock --operator-key acme/operators/eu.key)
 name: bizra
 
 x-voter: &voter

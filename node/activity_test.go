@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -54,6 +55,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	n, err := Start(t.Context(), Config{
 		Home:     dir,
 		HTTP:     "127.0.0.1:0",
+		API:      api.Config{Open: true},
 		Activity: filepath.Join(dir, home.FileActivity),
 		Logs:     otlp.Receiver{URL: receiver.URL},
 		Traces:   otlp.Receiver{URL: receiver.URL},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
@@ -34,7 +35,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	}
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	t.Setenv("SSH_AUTH_SOCK", socket)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Version: "test"})
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Version: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -21,7 +22,7 @@ func TestLowDiskIsShown(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Raft: region.Config{
 		DiskFreeMin: 1 << 50,
 		FreeSpace:   func(string) (region.Space, error) { return region.Space{Bytes: 1 << 30, Files: 1 << 20}, nil },
 	}})

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
@@ -123,6 +124,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 		Home:   fed.Home(t, "a", 0),
 		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		HTTP:   "127.0.0.1:0",
+		API:    api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

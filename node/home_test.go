@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -25,7 +26,7 @@ func TestPinAndBusyAddress(t *testing.T) {
 	}
 
 	pin := fed.Document.Digest()
-	n, err := Start(t.Context(), Config{Home: dir, Pin: &pin, HTTP: "127.0.0.1:0"})
+	n, err := Start(t.Context(), Config{Home: dir, Pin: &pin, HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +69,7 @@ func TestMetricsAreExported(t *testing.T) {
 		t.Fatalf("only %d metrics are named", len(names))
 	}
 
-	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
+	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -18,6 +19,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	n, err := Start(t.Context(), Config{
 		Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0),
 		HTTP: "127.0.0.1:0",
+		API:  api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

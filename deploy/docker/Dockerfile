@@ -10,7 +10,7 @@ VOLUME /var/lib/bizra
 ENV BIZRA_NODE_DATA_DIR=/var/lib/bizra TMPDIR=/var/lib/bizra PATH=/usr/bin
 USER 65532:65532
 EXPOSE 4420/tcp 4420/udp 8420/tcp
-# A node with TLS, tokens or another port needs BIZRA_NODE, SSL_CERT_FILE or BIZRA_TOKEN in the container's environment for this check.
-HEALTHCHECK --interval=30s --timeout=20s --start-period=5m CMD ["/usr/bin/bizra", "status"]
+# The check uses the node's private socket, so it needs neither a token nor a certificate.
+HEALTHCHECK --interval=30s --timeout=20s --start-period=5m CMD ["/usr/bin/bizra", "status", "--node", "unix:///var/lib/bizra/api.sock"]
 ENTRYPOINT ["/usr/bin/bizra"]
 CMD ["node"]

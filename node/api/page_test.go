@@ -18,11 +18,11 @@ func TestPagesForPeople(t *testing.T) {
 		status int
 		text   string
 	}{
-		{"/activity", http.StatusForbidden, "bizra open --node http://example.com --reader-key reader.key"},
-		{"/activity/7", http.StatusForbidden, "reader key"},
-		{"/governance", http.StatusOK, "reader key"},
-		{"/models", http.StatusOK, "Only holders of a reader key can see which models answered"},
-		{"/memory", http.StatusForbidden, "Only holders of a reader key can see the memories"},
+		{"/activity", http.StatusForbidden, "bizra login INVITATION"},
+		{"/activity/7", http.StatusForbidden, "Only readers"},
+		{"/governance", http.StatusOK, "Only readers"},
+		{"/models", http.StatusOK, "Only readers can see which models answered"},
+		{"/memory", http.StatusForbidden, "Only readers can see the memories"},
 		{"/network", http.StatusOK, "<h1>"},
 		{"/static/app.css", http.StatusOK, ":root"},
 	} {

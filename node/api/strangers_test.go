@@ -19,7 +19,7 @@ func TestSecurityEncodedSlashReadsNoEntries(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {withOrigin(), nil},
+		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},
@@ -39,7 +39,7 @@ func TestSecurityEntriesNeedAReader(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {withOrigin(), nil},
+		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},

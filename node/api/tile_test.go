@@ -320,7 +320,7 @@ func TestEncodedPathsReadNoEntries(t *testing.T) {
 		cfg     api.Config
 		headers []string
 	}{
-		"nobody, at a node with reader keys": {withOrigin(), nil},
+		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
 			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
 		},

@@ -284,27 +284,20 @@ func TestApproveInTheBrowser(t *testing.T) {
 	}
 }
 
-// TestOpenRegion checks that a region's calls are shown only to a user with a reader key.
+// TestOpenRegion checks that a region's calls are shown only to a reader.
 func TestOpenRegion(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "reader.key")
-	stdout, stderr, code := Run(t, "", built.bizra, "keygen", "--out", path)
-	if code != 0 {
-		t.Fatalf("bizra keygen: exit %d, %s", code, stderr)
-	}
+	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}, Flags: []string{"--open-http=false"}})
+	node := r.Voters[0].Ready.HTTP
 
-	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--reader", strings.TrimSpace(stdout)}})
-	u := newUser(t)
-	for _, c := range []struct {
-		args []string
-		says string
-	}{
-		{nil, "Only holders of a reader key can see the calls."},
-		{[]string{"--reader-key", path}, "No calls"},
-	} {
-		b := newBrowser(t, u.open(append([]string{"--node", r.Voters[0].Ready.HTTP}, c.args...)...))
-		if status, text := b.read(b.Get(b.pages + "/activity")); !strings.Contains(text, c.says) {
-			t.Errorf("bizra open %v: %d, want a page that says %q: %s", c.args, status, c.says, text)
+	for role, says := range map[string]string{"agent": "Only readers can see the calls.", "reader": "No calls"} {
+		token := r.MustBizra("token", "create", "--node", node, "--operator-key", r.Operator, "--name", role, "--role", role)
+		u := newUser(t)
+		u.env = append(u.env, "BIZRA_TOKEN="+strings.TrimSpace(token))
+
+		b := newBrowser(t, u.open("--node", node))
+		if status, text := b.read(b.Get(b.pages + "/activity")); !strings.Contains(text, says) {
+			t.Errorf("with the role %s: %d, want a page that says %q: %s", role, status, says, text)
 		}
 	}
 }

@@ -106,7 +106,7 @@ func TestJoinDev(t *testing.T) {
 
 func TestJoinWithAToken(t *testing.T) {
 	t.Parallel()
-	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
+	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}, Flags: []string{"--open-http=false"}})
 	dir, voter := t.TempDir(), r.Voters[0].Ready
 	line := strings.Fields(r.MustBizra("federation", "invite", "--operator-key", r.Operator, "--node", voter.HTTP))[1:]
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
@@ -128,7 +128,7 @@ func TestJoinWithAToken(t *testing.T) {
 	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
 		t.Errorf("with open registration, a stranger asks for entries: %v", err)
 	}
-	if _, err := r.Voters[0].Client().EntryTexts(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "no reader token") {
+	if _, err := r.Voters[0].Client().EntryTexts(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "needs the role reader") {
 		t.Errorf("with open registration, a stranger reads over HTTP: %v", err)
 	}
 	node := paste(t, dir, line...)

@@ -220,7 +220,6 @@ func newContainer(t *testing.T) *container {
 	c := &container{
 		volume:  volume,
 		voter:   r.Voters[0],
-		tokens:  filepath.Join(r.Dir, "tokens"),
 		app:     newUser(t),
 		person:  newUser(t),
 		command: []string{built.guard},
@@ -237,7 +236,6 @@ func newContainer(t *testing.T) *container {
 	public := strings.TrimSpace(r.MustBizra("keygen", "--out", key))
 	r.MustBizra("agent", "register", "--node", node, "--operator-key", r.Operator, "--owner", "acme", "--agent", "shop.support-bot="+public,
 		"--approver-agent", localapi.ApproverID(ada.Public())+"="+federation.Key(ada.Public()).String())
-	c.voter.Stop()
 	if exec.CommandContext(t.Context(), "unshare", "-Urm", "mount", "--bind", volume, volume).Run() == nil { // not every system permits it
 		outbox = filepath.Join(c.app.home, "outbox")
 		c.command = []string{
@@ -249,20 +247,21 @@ func newContainer(t *testing.T) *container {
 
 	t.Logf("the guard runs as %q", c.command)
 	token := func(role string) string {
-		return "BIZRA_TOKEN=" + strings.TrimSpace(r.MustBizra("token", "add", c.tokens, "--name", role, "--role", role))
+		return "BIZRA_TOKEN=" + strings.TrimSpace(r.MustBizra("token", "create", "--node", node, "--operator-key", r.Operator, "--name", role, "--role", role))
 	}
 	c.app.env = []string{
 		"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_PIN=%x", document.Digest()),
 		"BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox,
 	}
 	c.person.env = []string{"BIZRA_NODE=" + node, token("approver"), "BIZRA_HOME=" + volume}
+	c.voter.Stop()
 	t.Cleanup(func() { c.person.env = nil })
 	return c
 }
 
 // startRegion starts the region and waits until it has a leader.
 func (c *container) startRegion() {
-	c.voter.Start("--tokens", c.tokens)
+	c.voter.Start("--open-http=false")
 	Await(c.app.t, "wait until the region can serve", func(context.Context) error {
 		if _, stderr, code := c.person.run("agent", "list"); code != 0 {
 			return errors.New(stderr)

@@ -19,7 +19,7 @@ fail() {
 # start REGION OPTION... creates a region of one voter and runs it.
 start() {
 	bizra federation new --name gates --regions "$1" --voters 1 --out "$1" "${@:2}" >/dev/null
-	bizra node --data-dir "$1/$1-1" --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --min-free 0 --log-level error >"$1/out" &
+	bizra node --data-dir "$1/$1-1" --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http --min-free 0 --log-level error >"$1/out" &
 	node="$node $!"
 	until grep -qs '^listening ' "$1/out"; do
 		kill -0 $!

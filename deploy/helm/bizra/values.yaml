@@ -24,14 +24,14 @@ tlsSecret: ""
 # Set this in place of tlsSecret if the cluster encrypts the traffic between pods, as a service mesh does. Clients then use plain HTTP.
 encryptedNetwork: false
 
-# Secret with the file `tokens` and other files for docs/guides/access.md, such as `oidc-secret` and `oidc-cookie-secret`. Nodes find them in /etc/bizra/access. If it has
+# Secret with files for docs/guides/access.md, such as `oidc-secret` and `oidc-cookie-secret`. Nodes find them in /etc/bizra/access. If it has
 # a `ca.crt`, nodes also trust that authority, for example for a parent. After a change, restart the pods.
 accessSecret: ""
 
-# The chart requires both tokens or logins, and encryption. This allows a region without them. Every pod that the network policy admits can then read its state.
+# The chart requires encryption. This allows a region without it, whose tokens cross the cluster in plain text.
 insecureHTTP: false
 
-# More options of `bizra node`, such as {reader: [PUBLIC-KEY], min-free: 1024}. `bizra node --print-config` lists them.
+# More options of `bizra node`, such as {min-free: 1024}. `bizra node --print-config` lists them.
 settings: {}
 
 storage:
@@ -74,7 +74,7 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   labels: {}
-  # Token of a Prometheus with the role agent, if there is an accessSecret: {name: SECRET, key: KEY}
+  # Token of a Prometheus with the role agent: {name: SECRET, key: KEY}
   tokenSecret: {}
 
 # Alerts for the Prometheus Operator. They cover all regions that one Prometheus watches, so enable them for one of these regions.

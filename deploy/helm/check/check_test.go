@@ -31,7 +31,7 @@ bootstrap: false
 tlsSecret: tls
 image: {tag: 1.2.3}
 imagePullSecrets: [{name: registry}]
-settings: {min-free: 100, reader: [a, b]}
+settings: {min-free: 100, witness: [a, b]}
 storage: {size: 1Ti, className: fast}
 nodeSelector: {disk: fast}
 tolerations: [{key: x, operator: Exists}]
@@ -143,10 +143,10 @@ func TestChart(t *testing.T) {
 func TestOpenInterfaceNeedsConsent(t *testing.T) {
 	for values, allowed := range map[string]bool{
 		"":                                       false,
-		"tlsSecret: tls":                         false,
+		"tlsSecret: tls":                         true,
 		"accessSecret: access":                   false,
 		"settings: {oidc-issuer: x}":             false,
-		"encryptedNetwork: true":                 false,
+		"encryptedNetwork: true":                 true,
 		"{tlsSecret: tls, accessSecret: access}": true,
 		"{encryptedNetwork: true, accessSecret: access}":                         true,
 		"insecureHTTP: true":                                                     true,

@@ -66,7 +66,7 @@ func TestLakeOnAVolume(t *testing.T) {
 }
 
 func TestLakeOnS3(t *testing.T) {
-	objects := render(t, "settings: {open-entries: true}\nlake: {enabled: true, location: 's3://bucket/lake', envSecret: s3, options: {s3.region: eu-west-1}}")
+	objects := render(t, "settings: {open-http: true}\nlake: {enabled: true, location: 's3://bucket/lake', envSecret: s3, options: {s3.region: eu-west-1}}")
 	c := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Spec.Containers[0]
 	for _, want := range []string{"s3://bucket/lake", "--node=http://acme:8420", "--option=s3.region=eu-west-1"} {
 		if !slices.Contains(c.Args, want) {

@@ -89,7 +89,7 @@ def test_keys_are_those_of_bizra(tmp_path: Path) -> None:
     assert key.public in printed
     key.save(tmp_path / "python.key")
     assert (tmp_path / "python.key").read_text() == (tmp_path / "go.key").read_text()
-    assert bizra("token", "--key", tmp_path / "python.key", "--origin", "a/b").startswith(key.public)
+    assert bizra("keygen", "--show", tmp_path / "python.key").startswith(key.public)
     with pytest.raises(FileExistsError):
         Key().save(tmp_path / "go.key")
     (tmp_path / "go.key").write_text("no key")
@@ -194,7 +194,7 @@ def test_no_command_is_signed_without_the_guard(client: Client, monkeypatch: pyt
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
-    with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url, Client(key, url) as c:
+    with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http") as url, Client(key, url) as c:
         with pytest.raises(ProofDenied, match="not registered"):
             c.open()
 

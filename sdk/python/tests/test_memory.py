@@ -20,7 +20,7 @@ def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]
     """Ada's agent, her key for approvals, and Bo's agent, in a region that is closed to strangers."""
     folder, keys = tmp_path_factory.mktemp("team"), {"ada": Key(), "signer": Key(), "bo": Key()}
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", folder)
-    with serving("node", "--data-dir", folder / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url:
+    with serving("node", "--data-dir", folder / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http") as url:
         register = "agent", "register", "--node", url, "--operator-key", folder / "operators/eu.key", "--owner"
         bizra(*register, "ada", "--approver-agent", "signer=" + keys["signer"].public)
         for name in "ada", "bo":

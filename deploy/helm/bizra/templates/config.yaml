@@ -1,6 +1,3 @@
-{{- if not (or .Values.accessSecret (index .Values.settings "oidc-issuer") .Values.insecureHTTP) }}
-{{- fail "other pods could use the HTTP interface without a token: set accessSecret (see docs/guides/kubernetes.md), or insecureHTTP=true" }}
-{{- end }}
 {{- if not (or .Values.tlsSecret .Values.encryptedNetwork .Values.insecureHTTP) }}
 {{- fail "tokens would cross the cluster in plain text: set tlsSecret (see docs/guides/kubernetes.md), or encryptedNetwork=true if the cluster encrypts its traffic" }}
 {{- end }}
@@ -13,9 +10,6 @@
 {{- $_ := set $settings "tls-key" "/etc/bizra/tls/tls.key" }}
 {{- else }}
 {{- $_ := set $settings "insecure-http" true }}
-{{- end }}
-{{- if .Values.accessSecret }}
-{{- $_ := set $settings "tokens" "/etc/bizra/access/tokens" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap

@@ -1,6 +1,6 @@
 {{- if .Values.lake.enabled }}
 {{- $lake := .Values.lake }}
-{{- if not (or $lake.tokenSecret (index .Values.settings "open-entries")) }}
+{{- if not (or $lake.tokenSecret (index .Values.settings "open-http")) }}
 {{- fail "the lake could not read the entries: set lake.tokenSecret to a token with the role reader (see docs/guides/kubernetes.md)" }}
 {{- end }}
 {{- if and $lake.location (not (regexMatch "^(s3|https?)://" $lake.location)) }}
