@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -55,6 +56,7 @@ type parsedAction struct {
 	memory   memory.Store
 	forget   string // id of a memory
 	member   membership
+	access   *grant.Request // nil for other actions
 	child    childAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
@@ -129,6 +131,20 @@ func handlerOf(name string) handler {
 		return handler{(*parsedAction).readInvite, (*Machine).inviteMember}
 	case action.MemberJoin:
 		return handler{(*parsedAction).readJoin, (*Machine).joinMember}
+	case action.AccessInvite:
+		return handler{(*parsedAction).readAccess, (*Machine).invite}
+	case action.AccessJoin:
+		return handler{(*parsedAction).readAccess, (*Machine).join}
+	case action.AccessGrant:
+		return handler{(*parsedAction).readAccess, (*Machine).grantAccess}
+	case action.AccessRevoke:
+		return handler{(*parsedAction).readAccess, (*Machine).revokeAccess}
+	case action.AccessRenew:
+		return handler{(*parsedAction).readAccess, (*Machine).renewLease}
+	case action.AccessRelease:
+		return handler{(*parsedAction).readAccess, (*Machine).releaseLease}
+	case action.AccessRegister:
+		return handler{(*parsedAction).readAccess, (*Machine).registerForLaptop}
 	case action.RegionVoter:
 		return handler{(*parsedAction).readVoter, (*Machine).applyVoter}
 	case action.RegionRecover:
@@ -211,8 +227,16 @@ func (m *Machine) applyRegister(eval *evaluation) error {
 	return m.registerAgent(eval.act.register, eval.at.log)
 }
 
+// applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.
 func (m *Machine) applyRevoke(eval *evaluation) error {
-	return m.revokeAgent(eval.act.revoke, eval.at.log)
+	agent, _, err := m.agent(eval.act.revoke)
+	if err != nil {
+		return err
+	}
+	if err := m.revokeAgent(eval.act.revoke, eval.at.log); err != nil || !agent.holdsGrant() {
+		return err
+	}
+	return m.revokeGrantOf(agent.PublicKey)
 }
 
 func (m *Machine) applyVoter(eval *evaluation) error { return m.changeVoters(&eval.act.voter) }

@@ -175,7 +175,9 @@ func (r approvalReader) authorized(p *approval, agentID string) (bool, error) {
 	if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, p.Approver), &signer.agent); err != nil {
 		return false, err
 	}
-	if signer.agent.PublicKey != p.ApproverKey || signer.agent.RevokedMillis != 0 {
+
+	// An approval ends with a revoked or orphaned approver. It has an end of its own, so the clock does not matter here.
+	if signer.agent.PublicKey != p.ApproverKey || !signer.agent.ActiveAt(endedMillis) {
 		return false, nil
 	}
 

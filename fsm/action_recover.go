@@ -91,6 +91,7 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 }
 
 // keepOnlyVoter makes the survivor the only voter. The other voters are removed, so their keys can never vote again.
+// It also closes all invitations.
 func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	survivor := eval.act.adopt.abandons.survivor
 	vs, err := votersOf(m.enc, m.scratch)
@@ -119,6 +120,7 @@ func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	r.Began = append(r.Began, Recovery{Kept: eval.act.adopt.abandons.kept, SignedMillis: signedMillis})
 	r.NeedsKeys = len(m.doc.Regions) > 1
 	return errors.Join(
+		m.closeInvitations(),
 		save(m.enc, m.scratch, stateKeyOf(stateRecovery, ""), &r),
 		save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs),
 	)

@@ -146,8 +146,20 @@ func (m *Machine) openSession(eval *evaluation) error {
 	return nil
 }
 
-// checkKeyUnused denies a public key that belongs to an agent, an operator, a region, or a present or former voter.
+// checkKeyUnused denies a public key that has or had any role in the region.
 func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
+	granted, err := has(g, grantKey(key))
+	if err != nil {
+		return err
+	}
+	if granted {
+		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+	}
+	return m.checkKeyUnregistered(g, key)
+}
+
+// checkKeyUnregistered denies a key that belongs to an agent, an operator, a region, or a present or former voter.
+func (m *Machine) checkKeyUnregistered(g store.Getter, key [32]byte) error {
 	if _, taken := m.docKeys[key]; taken {
 		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
@@ -289,7 +301,7 @@ func (m *Machine) addVoter(vs *voters, v Voter) error {
 	if len(vs.Active) >= votersMax {
 		return refuse(pci.RejectInvariantFailed, reasonVotersFull)
 	}
-	if err := m.checkKeyUnused(m.scratch, v.NodeKey); err != nil {
+	if err := m.settleVoter(v.NodeKey); err != nil {
 		return err
 	}
 
@@ -303,6 +315,10 @@ func (m *Machine) removeVoter(vs *voters, node federation.Key) error {
 	if err != nil {
 		return err
 	}
+	if err := m.revokeGrantOf(node); err != nil {
+		return err
+	}
+
 	vs.Active = slices.Delete(vs.Active, i, i+1)
 	return save(m.enc, m.scratch, stateKeyOf(stateSpent, string(node[:])), m.log.Size())
 }

@@ -221,7 +221,11 @@ func (m *Machine) putInForce(logTime int64) error {
 	}
 
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
+	before := m.region
 	if err := errors.Join(m.adopt(next), m.loadNonces()); err != nil {
+		return err
+	}
+	if err := m.adoptGrants(before); err != nil {
 		return err
 	}
 	return m.adoptMarket(logTime)

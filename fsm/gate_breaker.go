@@ -119,7 +119,12 @@ func (m *Machine) runBreaker(eval *evaluation, res *Result) error {
 		res.BreakersMoved = true
 	}
 
-	until, reason := limited(&eval.sender.agent, eval.conduct, &m.head, eval.at.log, m.constitution)
+	var err error
+	if eval.quota, err = quotaOf(m.enc, m.txn, &eval.sender.agent, eval.conduct, &m.head); err != nil {
+		return err
+	}
+
+	until, reason := limited(eval.quota, eval.conduct, eval.at.log, m.constitution)
 	if from := eval.sender.child; until == 0 && from != nil && from.ledger.UntilMillis > eval.at.log {
 		until = from.ledger.UntilMillis
 		reason = ReasonChildQuota

@@ -8,12 +8,14 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
 
 // The ledger is never truncated, so the constitution limits how much each agent may add to it. A quota limits the
 // number of entries and their bytes, including session records and texts beside them, for each minute and each day of
-// log time. Agents that registered themselves share one quota. Otherwise a client could get more by making more keys.
+// log time. Agents that registered themselves share one quota, and so do the agents of one invitation. Otherwise a
+// client could get more by making more keys.
 
 const minutesPerDay = 24 * 60
 
@@ -83,6 +85,10 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	if eval.sender.child != nil {
 		return m.chargeChild(eval, size)
 	}
+	if agent := &eval.sender.agent; agent.sharesInvitation() {
+		eval.quota.used.add(eval.at.log, size)
+		return save(m.enc, m.txn, agent.Admitted.usageKey(), &eval.quota.used)
+	}
 	return nil
 }
 
@@ -95,28 +101,39 @@ func (eval *evaluation) storedBytes(text detached.Digest) int64 {
 	return header + text.BytesMax()
 }
 
-// quotaOf returns the usage that counts for an agent. shared is true if all self-registered agents share it.
-func quotaOf(a *Agent, c *conduct, h *head) (u usage, shared bool) {
-	if a.SelfRegistered {
-		return h.SelfRegistered, true
+// quota is the usage that counts for an agent, with the reason of the denial when it is exhausted.
+type quota struct {
+	used   usage
+	reason string
+}
+
+// sharesInvitation reports whether an agent shares the quota of its invitation. An approver does not: an operator has
+// accepted it, and a person must be able to act when the agents have used up theirs.
+func (a *Agent) sharesInvitation() bool { return a.Admitted != nil && !a.Approver }
+
+func (a *Admitted) usageKey() []byte { return stateKeyOf(stateGrantUsage, string(a.Invitation[:])) }
+
+// quotaOf returns the quota that counts for an agent.
+func quotaOf(e encoding, state store.Getter, a *Agent, c *conduct, h *head) (quota, error) {
+	switch {
+	case a.SelfRegistered:
+		return quota{h.SelfRegistered, ReasonSharedQuota}, nil
+	case a.sharesInvitation():
+		var used usage
+		_, err := load(e, state, a.Admitted.usageKey(), &used)
+		return quota{used, reasonInvitationQuota}, err
+	default:
+		return quota{c.Used, reasonQuota}, nil
 	}
-	return c.Used, false
 }
 
 // limited returns the log time until which an agent's proofs are denied, and the reason. It returns 0 if they are
 // allowed.
-func limited(
-	a *Agent, c *conduct, h *head, logTime int64, con *constitution.Constitution,
-) (untilMillis int64, reason string) {
+func limited(q quota, c *conduct, logTime int64, con *constitution.Constitution) (untilMillis int64, reason string) {
 	if until := c.limited(logTime, &con.Breaker); until != 0 {
 		return until, reasonBreaker
 	}
-	used, shared := quotaOf(a, c, h)
-	until := used.spentUntil(logTime, &con.Limits)
-	if shared {
-		return until, ReasonSharedQuota
-	}
-	return until, reasonQuota
+	return q.used.spentUntil(logTime, &con.Limits), q.reason
 }
 
 func (u usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {
@@ -143,6 +160,10 @@ func explainQuota(s *outcome.AgentStatus, agent, reason string) string {
 		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, "+
 			"which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: "+
 			"`bizra agent register`.", agent, s.Until)
+	}
+	if reason == reasonInvitationQuota {
+		return fmt.Sprintf("Agent %.80q shares one quota with all agents of its invitation, and it is used up. "+
+			"Try again from %s on; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
 	}
 	return fmt.Sprintf("Agent %.80q has used up its quota for the ledger. Try again from %s on. `bizra agent show` "+
 		"shows its usage; an operator can raise the quotas under limits in the constitution.", agent, s.Until)

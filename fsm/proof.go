@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
@@ -28,6 +29,7 @@ type evaluation struct {
 	ntu     *ntu.State           // of the session after a transition
 	change  *change              // what the proof changes in a session; nil if nothing
 	conduct *conduct             // of the agent; nil for other senders
+	quota   quota                // of the agent, before this proof
 	limited *outcome.AgentStatus // of the agent, if its breaker or its quota denied the proof
 	out     outcome.Proof
 }
@@ -128,7 +130,12 @@ func (m *Machine) admitAndCatchUp(eval *evaluation, res *Result) error {
 // reached its limit of denials in this minute. Such a proof gets no entry.
 func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
 	eval.out = outcome.Proof{Details: outcome.Details{Session: eval.act.step.Session}}
+	accessBefore := m.head.Access
 	err = m.judge(eval)
+	if err != nil {
+		m.head.Access = accessBefore // the head is not part of scratch
+	}
+
 	rej, denied := errors.AsType[*pci.Reject](err)
 	_, getsNoEntry := errors.AsType[unrecorded](err)
 	child := eval.sender.child
@@ -139,6 +146,9 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		return false, err
 	case denied && child != nil && child.unlisted:
 		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
+		m.scratch.Reset()
+		return false, unrecorded{rej}
+	case denied && eval.sender.grant != nil:
 		m.scratch.Reset()
 		return false, unrecorded{rej}
 	case denied:
@@ -185,7 +195,7 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	}
 }
 
-// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of
+// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and grants, nor of
 // an unknown agent whose first proof was denied.
 func (eval *evaluation) onRecord() bool {
 	return eval.sender.isAgent() && (!eval.sender.newcomer || eval.out.Code == pci.Success)
@@ -264,10 +274,11 @@ type sender struct {
 	agent    Agent
 	newcomer bool         // not registered yet, and registration is open
 	token    *Token       // set if a join token has signed
+	grant    *grant.Grant // set if an invitation or a holder has signed an access.* action
 	child    *childSender // set if the agent is a region of a child
 }
 
-func (s *sender) isAgent() bool { return !s.operator && s.token == nil }
+func (s *sender) isAgent() bool { return !s.operator && s.grant == nil && s.token == nil }
 
 // checkID denies an operator who signs under another id than that of the key, and anybody else who signs under an
 // operator's id.
@@ -293,6 +304,9 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return err
 	}
 	if err := eval.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
+		return err
+	}
+	if err := eval.act.checkLedger(m.doc, m.cfg.Region); err != nil {
 		return err
 	}
 
@@ -337,6 +351,10 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	env := eval.env
 	act := eval.act
 	key := eval.env.Sender.PublicKey
+	if act.senders == action.Invitations || act.senders == action.Holders {
+		signer, err := m.grants().signer(env, act.senders)
+		return sender{grant: signer}, err
+	}
 	if act.byChild() || isChildAgent(env.Sender.AgentID) {
 		return m.findChild(eval)
 	}
@@ -402,9 +420,23 @@ func (m *Machine) findAgent(env *pci.Envelope) (sender, error) {
 	case agent.RevokedMillis != 0:
 		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
 			env.Sender.AgentID, m.cfg.Region)
+	case !agent.ActiveAt(m.clock):
+		return sender{}, m.refuseEnded(agent.Admitted.Holder)
 	}
 
 	return sender{agent: agent}, nil
+}
+
+// refuseEnded says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
+func (m *Machine) refuseEnded(holder [32]byte) error {
+	g, found, err := m.grants().byKey(holder)
+	if err != nil {
+		return err
+	}
+	if !found {
+		return refuse(pci.RejectRoleViolation, grant.ReasonLapsed)
+	}
+	return refuse(pci.RejectRoleViolation, g.Refusal(m.clock))
 }
 
 // judge runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/session"
@@ -11,8 +12,8 @@ import (
 )
 
 // Reasons of denials, which entries have beside a reject code. Other regions compute the same entries, so a reason
-// must never change. Therefore it is a token, and its sentence is not part of the entry. Packages session and market
-// have further reasons.
+// must never change. Therefore it is a token, and its sentence is not part of the entry. Packages session, grant and
+// market have further reasons.
 const (
 	reasonIhsan          = "ihsan-below-min"
 	reasonSNR            = "snr-below-min"
@@ -48,6 +49,7 @@ const (
 	reasonUnlicensed     = "unlicensed"
 	reasonSelfRegistered = "self-registered"
 
+	reasonInvitationQuota = "invitation-quota" // of a denial without an entry
 	reasonTokenExists     = "token-exists"
 	reasonDocumentDiffers = "document-differs"
 
@@ -226,7 +228,7 @@ var sentences = map[string]string{
 
 // sentence explains a reason and says what to do. It returns "" for an unknown reason.
 func sentence(reason string) string {
-	return cmp.Or(sentences[reason], market.Reason(reason).Sentence())
+	return cmp.Or(sentences[reason], grant.Sentence(reason), market.Reason(reason).Sentence())
 }
 
 // Message says in a sentence what happened and what to do.

@@ -50,6 +50,9 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	if err := save(m.enc, m.txn, stateKeyOf(stateVoters, ""), &vs); err != nil {
 		return err
 	}
+	if err := m.seedLogins(); err != nil {
+		return err
+	}
 	if err := m.adoptMarket(m.head.TimeMillis); err != nil {
 		return err
 	}

@@ -55,8 +55,10 @@ const (
 	stateHolder   = "market/holder/"  // ‖ owner
 	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
-	stateGrant     = "access/grant/" // ‖ public key, or hash of a token
-	stateGrantName = "access/name/"  // ‖ name: key of the newest grant with it
+	stateGrant      = "access/grant/" // ‖ public key, or hash of a token
+	stateGrantName  = "access/name/"  // ‖ name: key of the newest grant with it
+	stateGrantOpen  = "access/open/"  // ‖ key of its parent, or zeros ‖ "/" ‖ key of an open grant: when it expires
+	stateGrantUsage = "access/usage/" // ‖ key of an invitation: the quota that its agents share
 
 	stateMemory     = "memory/"      // ‖ id, in hexadecimal
 	stateMemoryText = "memory-text/" // ‖ digest of a text ‖ agent_id: id of the memory, until it is forgotten
@@ -101,7 +103,7 @@ type head struct {
 	// TimestampWindowMillis is the longest timestamp_window_ms that was ever in force.
 	TimestampWindowMillis int64
 	SelfRegistered        usage // quota that all self-registered agents share
-	AccessVersion         int64 // see [View.AccessVersion]
+	Access                accessHead
 }
 
 // Agent is the registry's record of an agent.

@@ -1,8 +1,11 @@
 package fsm
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
 )
@@ -59,13 +62,45 @@ func (v *View) Grants(after string, countMax int) ([]grant.Grant, error) {
 }
 
 // AccessVersion returns a number that grows with each change of a grant. It reads nothing from the store.
-func (v *View) AccessVersion() int64 { return v.head.AccessVersion }
+func (v *View) AccessVersion() int64 { return v.head.Access.Version }
 
-// CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
-// Raft's log. It returns the newcomer's key. A denial is a [*pci.Reject] whose Detail is a sentence. A newcomer that has
-// joined already is not denied. The caller verifies the proof's signature.
-func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (newcomer [32]byte, joined bool, err error) {
-	return newcomer, false, ErrNotFound
+// Holders returns how many keys hold a place of an invitation at a time, in Unix milliseconds.
+func (v *View) Holders(invitation [32]byte, nowMillis int64) (int64, error) {
+	live, _, err := v.grants().open(openUnder(invitation), nowMillis)
+	return int64(len(live)), err
 }
 
-func grantKey(key [32]byte) []byte { return stateKeyOf(stateGrant, string(key[:])) }
+// CheckJoin tries a proof of access.join at a time, in Unix milliseconds, so that a node can keep a hopeless one out of
+// Raft's log. It returns the newcomer's key, and whether it has joined already. A denial is a [*pci.Reject] whose
+// Detail is a sentence. The caller verifies the proof's signature.
+func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (newcomer [32]byte, joined bool, err error) {
+	if env.Payload.Action != action.AccessJoin {
+		return newcomer, false, pci.Rejectf(pci.RejectSchema, "payload.action must be %s", action.AccessJoin)
+	}
+
+	doc, err := v.Document()
+	if err != nil {
+		return newcomer, false, err
+	}
+
+	var act parsedAction
+	if err := act.read(env, v.region, false); err != nil {
+		return newcomer, false, err
+	}
+
+	join := &act.access.Join
+	invitation, err := v.grants().signer(env, action.Invitations)
+	if err = cmp.Or(err, act.checkLedger(doc, v.region)); err == nil {
+		_, err = v.grants().checkJoin(invitation, join, v.head.at(nowMillis))
+	}
+
+	denial, denied := errors.AsType[*pci.Reject](err)
+	switch {
+	case !denied:
+		return join.Key, false, err
+	case denial.Detail == grant.ReasonUnchanged:
+		return join.Key, true, nil
+	default:
+		return join.Key, false, refuse(denial.Code, cmp.Or(sentence(denial.Detail), denial.Detail))
+	}
+}

@@ -57,16 +57,20 @@ func (v *View) Conduct(id string) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
+	q, err := quotaOf(v.enc, v.snap, a, c, &v.head)
+	if err != nil {
+		return nil, err
+	}
+
 	t := v.head.TimeMillis
 	all := &outcome.Conduct{
 		AgentStatus: *c.status(t, con), Accepted: c.Accepted, Refused: c.Refused, Failed: c.Failed,
 		NTU: c.unit.State(), Observed: c.unit.Count(), DecidedAt: outcome.Time(c.SinceMillis),
 	}
-	until, _ := limited(a, c, &v.head, t, con)
+	until, _ := limited(q, c, t, con)
 	all.Until = outcome.Time(until)
-	used, shared := quotaOf(a, c, &v.head)
-	all.Quotas = used.quotas(t, &con.Limits)
-	all.Quotas.Shared = shared
+	all.Quotas = q.used.quotas(t, &con.Limits)
+	all.Quotas.Shared = q.reason != reasonQuota
 	return all, nil
 }
 

@@ -262,8 +262,10 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 
 	shared := ""
-	if agent.Quotas.Shared {
+	if agent.SelfRegistered {
 		shared = ", shared by all agents that registered themselves"
+	} else if agent.Quotas.Shared {
+		shared = ", shared by all agents of its invitation"
 	}
 	fmt.Fprintf(w, "quota\t%s this minute, %s this day%s\n",
 		quotaText(agent.Quotas.Minute), quotaText(agent.Quotas.Day), shared)

@@ -16,11 +16,12 @@ import (
 
 // Limits of grants.
 const (
-	NameBytesMax    = 96   // of any grant; a name that an operator chooses has at most 63 bytes
-	BatchMax        = 200  // items in each list of one action
-	HoldersMax      = 1000 // of one invitation
-	AgentsMax       = 64   // of one laptop, including revoked ones
-	JoinsPerHourMin = 60   // see [Grant.JoinsPerHour]
+	NameBytesMax    = 96      // of any grant; a name that an operator chooses has at most 63 bytes
+	OpenMax         = 1 << 16 // grants of a region that are not revoked
+	BatchMax        = 200     // items in each list of one action
+	HoldersMax      = 1000    // of one invitation
+	AgentsMax       = 64      // of one laptop, including revoked ones
+	JoinsPerHourMin = 60      // see [Grant.JoinsPerHour]
 	joinsPerPlace   = 4
 )
 
@@ -55,7 +56,6 @@ const (
 	Approver Role = "approver" // the key that a laptop brings, or a token that sends approvals
 	Operator Role = "operator" // an operator's login or token, not the operator key
 	Region   Role = "region"   // a request to join the federation; it allows nothing in this region
-	Models   Role = "models"   // only for tokens: calls of models through a gateway
 )
 
 // Roles returns the roles that an operator can give to a new grant of this kind.
@@ -82,8 +82,9 @@ type State string
 const (
 	Waiting  State = "waiting"
 	Active   State = "active"
-	Orphaned State = "orphaned" // its operator has left; another one can take it over
 	Revoked  State = "revoked"  // for good
+	Closed   State = "closed"   // an invitation from before the region was restored
+	Orphaned State = "orphaned" // its operator has left; another one can take it over
 	Expired  State = "expired"
 	Lapsed   State = "lapsed" // its lease has ended; the same key can join again
 	Used     State = "used"   // an invitation without further uses
@@ -120,9 +121,8 @@ type Grant struct {
 	Operator   federation.Key // who answers for it; for an operator's accepted login, that operator
 	Invitation string         // name of the invitation that admitted it, if any
 	Via        federation.Key // key of that invitation
-	// Parent is the key of the operator, invitation or laptop with which the grant ends. It is zero for an accepted
-	// voter or region.
-	Parent federation.Key
+	Parent     federation.Key // the invitation or laptop with which it is revoked, if any
+	Orphaned   bool           // Operator has left the region
 
 	CreatedMillis int64
 	ExpiresMillis int64 // 0 means never
@@ -133,6 +133,7 @@ type Grant struct {
 	Max        int64 // uses; if it is reusable, holders at one time
 	Uses       int64 // joins so far
 	HoldMillis int64 // how long a holder without a lease keeps its role; 0 means until it is revoked
+	ExpiresLog int64 // its end in log time, so that setting the clocks back does not open it again
 	Hour       int64 // of the last join, in hours of log time
 	HourJoins  int64 // joins in that hour
 
@@ -149,7 +150,7 @@ type Grant struct {
 func (g *Grant) StateAt(nowMillis int64) State {
 	ended := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
 	switch {
-	case g.State == Revoked || g.State == Orphaned:
+	case g.State == Revoked || g.State == Closed:
 		return g.State
 	case g.Kind == KindInvitation && !g.Reusable && g.Uses >= g.Max:
 		return Used
@@ -157,6 +158,8 @@ func (g *Grant) StateAt(nowMillis int64) State {
 		return Lapsed
 	case ended:
 		return Expired
+	case g.Orphaned:
+		return Orphaned
 	default:
 		return g.State
 	}
@@ -193,10 +196,13 @@ func (g *Grant) Refusal(nowMillis int64) string {
 // JoinsPerHour returns how often an invitation can be used in one hour.
 func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace*g.Max) }
 
+// IsForOneUse reports whether the grant is an invitation for one newcomer.
+func (g *Grant) IsForOneUse() bool { return g.Max == 1 && !g.Reusable }
+
 // HolderName returns the name that an invitation gives to a newcomer. An invitation for one use passes on its own
 // name. The name is also the id of an agent or a laptop.
 func (g *Grant) HolderName(key federation.Key) string {
-	if g.Max == 1 && !g.Reusable {
+	if g.IsForOneUse() {
 		return g.Name
 	}
 	return NameFor(g.Name, key)

@@ -8,6 +8,7 @@ const (
 	ReasonInvitationUsed     = "invitation-used"
 	ReasonInvitationExpired  = "invitation-expired"
 	ReasonInvitationRevoked  = "invitation-revoked"
+	ReasonInvitationClosed   = "invitation-closed"
 	ReasonInvitationOrphaned = "invitation-orphaned"
 	ReasonInvitationFull     = "invitation-full"
 	ReasonInvitationBusy     = "invitation-busy"
@@ -29,6 +30,7 @@ const (
 	ReasonByDocument = "access-needs-document"
 	ReasonVotes      = "access-of-a-voter"
 	ReasonPrefix     = "access-outside-prefix"
+	ReasonFull       = "access-too-many-grants"
 	ReasonAgentsFull = "access-too-many-agents"
 )
 
@@ -40,7 +42,8 @@ var sentences = map[string]string{
 	ReasonInvitationUsed: "This invitation has been used already; " + askAgain +
 		" If it was stolen, `bizra access revoke` shuts the thief out.",
 	ReasonInvitationExpired:  "This invitation has expired; " + askAgain,
-	ReasonInvitationRevoked:  "This invitation was revoked, or closed when the region was restored; " + askAgain,
+	ReasonInvitationRevoked:  "This invitation was revoked; " + askAgain,
+	ReasonInvitationClosed:   "This invitation was closed when the region was restored; " + askAgain,
 	ReasonInvitationOrphaned: "The operator who made this invitation has left the region; " + askAgain,
 	ReasonInvitationFull: "All places of this invitation are taken; " +
 		"stop one of its holders, or wait until a lease ends, which takes at most an hour.",
@@ -63,8 +66,9 @@ var sentences = map[string]string{
 	ReasonNameTaken: "This name is in use; choose another one, or end its holder with `bizra access revoke`.",
 	ReasonByDocument: "Only a federation document adds or removes an operator or a region; " +
 		"use `bizra access accept` or `bizra federation propose`.",
-	ReasonVotes:      "This node is a voter; `bizra voter remove` ends its vote and its access.",
+	ReasonVotes:      "This node is a voter; `bizra region remove` ends its vote and its access.",
 	ReasonPrefix:     "Only a laptop registers agents, and only with ids that begin with its name and a dot.",
+	ReasonFull:       fmt.Sprintf("A region has at most %d grants; revoke some with `bizra access revoke`.", OpenMax),
 	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),
 }
 

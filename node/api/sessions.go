@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -128,6 +129,7 @@ func agentOf(a *fsm.Agent) wire.Agent {
 		Approver:       a.Approver,
 		SelfRegistered: a.SelfRegistered,
 		Registered:     outcome.Time(a.RegisteredMillis),
+		Inactive:       !a.ActiveAt(time.Now().UnixMilli()),
 		Revoked:        outcome.Time(a.RevokedMillis),
 	}
 }

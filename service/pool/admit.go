@@ -98,7 +98,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return nil, unanswered(err)
 	}
-	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Revoked != 0 || agent.SelfRegistered {
+	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Inactive || agent.SelfRegistered {
 		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's "+
 			"region, or is revoked: `bizra join` shows the command with which an operator registers it", agentID)
 	}
