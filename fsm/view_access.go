@@ -64,8 +64,8 @@ func (v *View) Grants(after string, countMax int) ([]grant.Grant, error) {
 // AccessVersion returns a number that grows with each change of a grant. It reads nothing from the store.
 func (v *View) AccessVersion() int64 { return v.head.Access.Version }
 
-// Holders returns how many keys hold a place of an invitation at a time, in Unix milliseconds.
-func (v *View) Holders(invitation [32]byte, nowMillis int64) (int64, error) {
+// PlacesTaken returns how many keys hold a place of an invitation at a time, in Unix milliseconds.
+func (v *View) PlacesTaken(invitation [32]byte, nowMillis int64) (int64, error) {
 	live, _, err := v.grants().open(openUnder(invitation), nowMillis)
 	return int64(len(live)), err
 }

@@ -186,9 +186,10 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 // givenBack warns that a lost entry no longer takes away what it took.
 const givenBack = `WARNING: what the region took away after %s is valid again.
 Start the node where agents cannot reach it, and first repeat
+  - revocations of logins, tokens, members and laptops ("bizra access revoke"),
   - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra ledger erase"),
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
-Approvals, join tokens and credits that were used since then can be used again.`
+Approvals and credits that were used since then can be used again. All invitations are closed.`
 
 func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	key, err := openKey("operator-key", opts.operatorKey, operatorKeyHelp)
@@ -229,6 +230,8 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 	if err := recovery.Commit(cmd.Context(), client.Operator(key), others...); err != nil {
 		return err
 	}
+
+	noteHolders(cmd, recovery.Report.Holders)
 	return showRecovered(cmd, &recovery.Report, opts.home)
 }
 
@@ -259,6 +262,18 @@ func (opts *regionRecoverOptions) confirmLosses(
 		}
 	}
 	return nil
+}
+
+// noteHolders lists who has access after a recovery.
+func noteHolders(cmd *cobra.Command, holders []offline.Holder) {
+	if len(holders) == 0 || asJSON(cmd) {
+		return
+	}
+
+	note(cmd, "These have access. End each one that should not with `bizra access revoke NAME`:")
+	for _, holder := range holders {
+		note(cmd, "  %s (%s %s)", holder.Name, holder.Role, holder.Kind)
+	}
 }
 
 // showRecovered prints the result of a recovery in the home dir, and the next steps.

@@ -210,7 +210,7 @@ var table = []Info{
 	},
 	{
 		Name: AccessJoin, Senders: Invitations,
-		Words: Words{Do: "join", Did: "joined", Object: "the region", BeforeName: "the region as"},
+		Words: Words{Do: "join", Did: "joined", Object: "the region"},
 	},
 	{
 		Name: AccessGrant, Senders: Operators,

@@ -29,6 +29,7 @@ func (d *Document) Next() *Document {
 	for i := range next.Regions {
 		r := &next.Regions[i]
 		r.Operators = slices.Clone(r.Operators)
+		r.Logins = slices.Clone(r.Logins)
 		r.Voters = slices.Clone(r.Voters)
 		r.FormerLogKeys = slices.Clone(r.FormerLogKeys)
 		r.Retired = slices.Clone(r.Retired)

@@ -66,7 +66,7 @@ func (k Kind) Roles() []Role {
 	case KindKey:
 		return []Role{Member, Reader, Operator}
 	case KindToken:
-		return []Role{Reader, Agent, Approver, Operator, Models}
+		return []Role{Reader, Agent, Approver, Operator}
 	default:
 		return nil
 	}

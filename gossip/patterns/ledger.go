@@ -30,7 +30,7 @@ func Registered(
 		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
 		look := func(v *fsm.View) error {
 			a, err := v.Agent(env.Sender.AgentID)
-			if err != nil || a.PublicKey != env.Sender.PublicKey || a.RevokedMillis != 0 {
+			if err != nil || a.PublicKey != env.Sender.PublicKey || !a.ActiveAt(time.Now().UnixMilli()) {
 				result = gossip.Validation{
 					Result: gossip.Ignore,
 					Why:    "the agent is not registered there, as far as this node knows",

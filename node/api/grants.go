@@ -81,7 +81,7 @@ func (v view) showGrant(g *grant.Grant) (shown wire.Grant, err error) {
 		shown.Via = g.Via.String()
 	}
 	if g.Reusable {
-		shown.Uses, err = v.Holders(g.Key, now)
+		shown.Uses, err = v.PlacesTaken(g.Key, now)
 	}
 	return shown, err
 }

@@ -54,7 +54,7 @@ type Shape struct {
 // Federation has new regions that are not written to disk yet.
 type Federation struct {
 	Document *federation.Document
-	Keys     map[string]*pci.PrivateKey // of operators and for recovery, by file name
+	Keys     map[string]*pci.PrivateKey // of operators, their logins and for recovery, by file name
 	homes    []newHome
 }
 
@@ -135,7 +135,10 @@ func (f *Federation) newRegion(shape Shape, name string, generation int64) feder
 			// Operators get letters, because nodes have numbers.
 			file = fmt.Sprintf("%s-%c", name, 'a'+i)
 		}
-		region.Operators = append(region.Operators, addKey(DirOperators, file))
+
+		login := federation.Login{Operator: addKey(DirOperators, file), Key: addKey(DirOperators, file+".login")}
+		region.Operators = append(region.Operators, login.Operator)
+		region.Logins = append(region.Logins, login)
 	}
 
 	slices.SortFunc(region.Operators, federation.Key.Compare)

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
@@ -90,6 +91,15 @@ type RecoveryReport struct {
 	// Unread has the other regions whose copies of this ledger could not be read, with the reasons. They may have more
 	// entries.
 	Unread map[string]string `json:"unread,omitempty"`
+	// Holders are the keys and tokens that have access after [Recovery.Commit]. A lost entry may have revoked any.
+	Holders []Holder `json:"holders"`
+}
+
+// Holder is a key or a token that has access to a region.
+type Holder struct {
+	Name string     `json:"name"`
+	Kind grant.Kind `json:"kind"`
+	Role grant.Role `json:"role"`
 }
 
 // RecoveryNode is another node of the region.
@@ -407,6 +417,31 @@ func (r *Recovery) updateReport() error {
 	return errors.Join(err, v.Close())
 }
 
+// listHolders adds the keys and tokens that have a role to the report.
+func (r *Recovery) listHolders() (err error) {
+	v, err := r.machine.View()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, v.Close()) }()
+
+	r.Report.Holders = []Holder{}
+	for after := ""; ; {
+		page, err := v.Grants(after, fsm.PageMax)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+
+		for i := range page {
+			g := &page[i]
+			if role := g.RoleAt(time.Now().UnixMilli()); role != "" {
+				r.Report.Holders = append(r.Report.Holders, Holder{Name: g.Name, Kind: g.Kind, Role: role})
+			}
+			after = g.Name
+		}
+	}
+}
+
 // Commit appends an entry that the operator signs, and makes this node the region's only voter. After that, the node
 // can be started. If the region needs several operators, the others must be in cosigners.
 //
@@ -438,7 +473,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 		}
 	}
 
-	if err := r.machine.Close(); err != nil {
+	if err := errors.Join(r.listHolders(), r.machine.Close()); err != nil {
 		return err
 	}
 

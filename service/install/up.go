@@ -304,6 +304,8 @@ func (h Config) bootstrapRegion() error {
 	if err != nil {
 		return err
 	}
+
+	f.Document.Regions[0].Logins = nil // their keys are not kept
 	if public, chosen, err := h.Dir.Approver(); err != nil {
 		return err
 	} else if chosen {

@@ -38,7 +38,9 @@ class Document:
         need(r.get("operators_needed", 1) <= len(r["operators"]), "a region needs more operators than it has")
         need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 bootstrap voters")
         need(len(set(retired) - set(keys)) == len(retired), "a key is retired twice, or is not the key of a node")
-        return [*keys, *(key["key"] for key in former)]
+        logins = r.get("logins", [])
+        need(len({login["operator"] for login in logins}) == len(logins), "an operator has two logins")
+        return [*keys, *(key["key"] for key in former + logins)]
 
     def has_keys_of(self, name: str, version: int) -> bool:
         """Returns whether a version of a federation is earlier than this one, and had the same regions and keys."""

@@ -136,6 +136,7 @@ _REGION = {
     "generation? operators_needed?": FROM_2,
     "keeps?": {"entries": FROM_1, "root": HASH},
     "former_log_keys?": Many({"key": KEY, "until": INT}, 64, 1),
+    "logins?": Many({"key operator": KEY}, 16, 1),
     "operators": Many(KEY, 16, 1),
     "retired?": Many(KEY, 1024, 1),
     "voters": Many({"name": "[a-z0-9.-]{1,80}", "key": KEY, "addresses": Many(_address, 8)}, 5),

@@ -19,6 +19,7 @@ const region = object({
   name, log_key: key, cosign_key: key, recovery_key: optional(key), retired: optional(list(key, 1024, 1)), generation: optional(int(2n)),
   keeps: optional(object({ entries: int(1n), root: key })), former_log_keys: optional(list(object({ key, until: int() }), 64, 1)),
   operators: where(list(key, 16, 1), "sorted", ascending), operators_needed: optional(int(2n)),
+  logins: optional(where(list(object({ key, operator: key }), 16, 1), "one for each operator", (logins) => distinct([noKey, ...logins.map((l) => l.operator)]))),
   voters: where(list(object({ name: match(/^[a-z0-9.-]{1,80}$/), key, addresses: list(address, 8) }), 5), "1, 3 or 5", (voters) => voters.length % 2),
   market: optional(object({ supply_micro: int(1_000_000n, exactMax),
     resources: where(object(all(optional(offer), resources)), "not empty", (offers) => Object.values(offers).some(Boolean)) })),
@@ -35,7 +36,7 @@ export const originOf = (d: Document, r: Region) => `${d.name}/${r.name}${r.gene
 
 export function readDocument(input: string | Uint8Array) {
   const given = parse(input, 1 << 20, 9), d = members(given, "document"), voters = d.regions.flatMap((r) => r.voters);
-  const keys = [noKey, ...d.regions.flatMap(keysOf), ...[...voters, ...d.regions.flatMap((r) => r.former_log_keys ?? [])].map((k) => k.key)];
+  const keys = [noKey, ...d.regions.flatMap(keysOf), ...[...voters, ...d.regions.flatMap((r) => [...r.former_log_keys ?? [], ...r.logins ?? []])].map((k) => k.key)];
   need((d.format === 2n) === d.regions.some((r) => r.market), "a document has format 2 exactly if a region has a market");
   need((d.version === 1n) === !d.previous, "every version but the first must name the previous one");
   need((d.last_removal ?? 0n) <= d.version, "last_removal is after the document's own version");
