@@ -190,13 +190,17 @@ func (opts *operatorOptions) propose(
 	if err != nil {
 		return nil, err
 	}
+	return operator.Key, proposeAs(cmd, operator, was, next)
+}
 
+// proposeAs proposes the next document, and prints the result.
+func proposeAs(cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document) error {
 	p, err := operator.Propose(cmd.Context(), was, next)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if p.InForce {
-		return operator.Key, done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
+		return done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
 			next.Version, next.Constitution.PolicyHash())
 	}
 
@@ -205,7 +209,7 @@ func (opts *operatorOptions) propose(
 		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
 			missing, next.Digest())
 	}
-	return operator.Key, showf(cmd, p.Receipt,
+	return showf(cmd, p.Receipt,
 		"Region %s approves version %d of the federation document. %s\n`bizra federation show` shows the progress.\n",
 		p.Receipt.Region, next.Version, text)
 }

@@ -220,6 +220,7 @@ func addCommandGroups(root *cobra.Command) {
 		newMemoryCommand(),
 	)
 	add("regions", "Operate regions and federations:",
+		newInviteCommand(),
 		newFederationCommand(),
 		newAgentCommand(),
 		newRegionCommand(),

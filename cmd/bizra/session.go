@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -62,21 +63,60 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 	}
 
 	trace := traceOf(cmd, region, session.ID)
-	shown := &shownSession{Session: session, SNR: trace.SNR, Steps: []client.Node{}, trace: trace}
+	shown := &shownSession{Session: session, SNR: trace.SNR, Steps: []shownStep{}, trace: trace}
 	err = eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)
-		shown.Steps = append(shown.Steps, page.Nodes...)
+		shown.Steps = append(shown.Steps, opts.withOperations(cmd, region, page)...)
 		shown.Next = page.Next
 		return page.Next, err
 	})
 	return shown, err
 }
 
+// withOperations returns a page of steps with their operations. Those are left out if the node has no index, or shows
+// them only to readers.
+func (opts *sessionShowOptions) withOperations(
+	cmd *cobra.Command, region *client.Client, page *client.History,
+) (steps []shownStep) {
+	if len(page.Nodes) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
+	defer cancel()
+
+	query := client.EntryQuery{
+		Session:     page.Session,
+		Outcome:     wire.OutcomeAccepted,
+		From:        page.Nodes[0].Index,
+		OldestFirst: true,
+		Limit:       len(page.Nodes),
+	}
+	operations := map[int64]string{}
+	if found, err := region.Entries(ctx, query, opts.token); err == nil {
+		for i := range found.Entries {
+			if entry := &found.Entries[i]; entry.Sent != nil {
+				operations[entry.Index] = entry.Sent.Operation
+			}
+		}
+	}
+
+	for _, node := range page.Nodes {
+		steps = append(steps, shownStep{node, operations[node.Index]})
+	}
+	return steps
+}
+
+type shownStep struct {
+	client.Node
+	Operation string `json:"operation,omitempty"`
+}
+
 type shownSession struct {
 	*client.Session
-	SNR   *float64      `json:"session_snr,omitempty"`
-	Steps []client.Node `json:"steps"`
-	Next  *int64        `json:"next,omitempty"` // the --from of the next page
+	SNR   *float64    `json:"session_snr,omitempty"`
+	Steps []shownStep `json:"steps"`
+	Next  *int64      `json:"next,omitempty"` // the --from of the next page
 
 	trace *client.Trace
 }
@@ -165,11 +205,12 @@ func printSessions(w io.Writer, all *client.Sessions) {
 	}
 }
 
-func printSteps(w io.Writer, steps []client.Node) {
-	fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
+func printSteps(w io.Writer, steps []shownStep) {
+	fmt.Fprintln(w, "NO\tTIME\tTYPE\tOPERATION\tSTATE\tENTRY\tHEAD\tREASON")
 	for _, n := range steps {
-		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n",
-			n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index,
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
+			n.Number, describe.LogTime(n.Time.String()), n.Type, visible(cmp.Or(n.Operation, "-")),
+			strings.Join(append(n.Via, n.State), ">"), n.Index,
 			n.Head, visible(cmp.Or(n.Reason, "-")))
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -31,9 +32,10 @@ func (p Problem) Urgent() bool { return p.When == now }
 func (p Problem) CanWait() bool { return p.When == thisWeek }
 
 const (
-	clockOffMax  = time.Second // a leader whose clock is 2 s off gives up leadership
-	behindMax    = time.Minute // above this, a region's record counts as behind
-	diskLowTimes = 4           // warn if less than this multiple of the minimum free space is left
+	clockOffMax   = time.Second // a leader whose clock is 2 s off gives up leadership
+	behindMax     = time.Minute // above this, a region's record counts as behind
+	votersAdvised = 3           // the fewest of which one may fail
+	diskLowTimes  = 4           // warn if less than this multiple of the minimum free space is left
 )
 
 // problems lists everything that needs a person, the most urgent first.
@@ -218,6 +220,15 @@ func (s *regionView) voterProblems() (list []Problem) {
 				"Synchronize the nodes’ clocks, for example with chrony.",
 			})
 		}
+	}
+
+	// A laptop and `bizra dev` listen only on loopback, where more voters would fail together.
+	if voters > 0 && voters < votersAdvised && !p2p.OnLoopback(s.Addresses) {
+		list = append(list, Problem{
+			thisWeek, "Region " + s.Region + " has only " + format.Count(voters, "voter", "voters") + ", so none may fail",
+			"If a voter stops, the region records nothing.",
+			fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters),
+		})
 	}
 
 	if len(silent) == 0 || s.Raft.Leader == "" {

@@ -1,0 +1,239 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const invitedRoles = "voter, member, laptop, agent, reader, operator or region"
+
+type inviteOptions struct {
+	acceptOptions
+
+	name     string
+	owner    string
+	valid    time.Duration
+	uses     int64
+	reusable bool
+	holders  int64
+	address  []string
+}
+
+func newInviteCommand() *cobra.Command {
+	opts := &inviteOptions{}
+	cmd := &cobra.Command{
+		Use:   "invite ROLE",
+		Short: "Invite a node, a laptop, an agent, a person or a region, with one line to paste",
+		Args:  opts.checkArgs,
+		Long: `invite records an invitation in the ledger, and prints the line that the newcomer pastes. The line is
+secret. By default it works once, within an hour.
+
+  voter     a server that votes, and has the region's keys
+  member    a node that follows the ledger and answers reads
+  laptop    a person's machine, with its agents
+  agent     a program or a container that submits proofs
+  reader    a person who reads entries and texts
+  operator  a person who operates this region
+  region    another organization's region
+
+Voters, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the fingerprint
+of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME". With --yes it
+accepts whoever comes first, even a thief of the line.
+
+"bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
+		Example: `  bizra invite voter --uses 2
+  bizra invite voter --replace eu-1
+  bizra invite laptop --name ada-laptop --owner ada --valid 3d
+  bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
+		RunE: opts.onNode(opts.run),
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&opts.name, "name", "", "name of the invitation, and of whoever uses it (default: made up)")
+	f.StringVar(&opts.owner, "owner", "", "who is responsible for the agent or laptop (default: the name)")
+	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
+	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
+	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
+	f.Int64Var(&opts.holders, "max", 0, "with --reusable: how many can hold it at one time")
+	f.StringArrayVar(&opts.address, "address", nil,
+		"multiaddr with /p2p/ID at which the newcomer reaches a voter; may be repeated (default: of three voters)")
+	opts.addAcceptFlags(cmd)
+
+	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
+	restrict(cmd, "uses", &opts.uses, countRule, between[int64](1, grant.HoldersMax))
+	restrict(cmd, "max", &opts.holders, countRule, between[int64](1, grant.HoldersMax))
+	restrict(cmd, "valid", &opts.valid, "it must be at least 1s", atLeast(time.Second))
+	return cmd
+}
+
+// checkArgs checks the role, and that the flags suit it.
+func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || !slices.Contains(grant.KindInvitation.Roles(), grant.Role(args[0])) {
+		return usagef("name one role: %s", invitedRoles)
+	}
+
+	for _, address := range opts.address {
+		if _, err := p2p.ParseAddress(address); err != nil {
+			return usagef("--address: %w", err)
+		}
+	}
+
+	switch role := grant.Role(args[0]); {
+	case opts.reusable && role != grant.Member && role != grant.Agent:
+		return usagef("--reusable is only for members and agents: --uses admits a fixed number")
+	case opts.reusable != isGiven(cmd, "max"), opts.reusable && isGiven(cmd, "uses"):
+		return usagef("give either --uses N, or --reusable with --max N")
+	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
+		return usagef("--replace is for the invitation of one voter")
+	default:
+		return nil
+	}
+}
+
+func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	role := grant.Role(args[0])
+	operator, err := opts.operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	// The voter to replace is fixed by its key now, because its name could pass to another one while we wait.
+	if opts.replace != "" {
+		change, err := operator.Resolve(operate.VoterChange{Leaves: opts.replace}, status)
+		if err != nil {
+			return err
+		}
+		opts.replace = change.Leaves
+	}
+
+	line, err := opts.newLine(cmd.Context(), region, status, role)
+	if err != nil {
+		return err
+	}
+
+	key := federation.Key(line.Key().Public())
+	invite := grant.Invite{
+		Name:        cmp.Or(opts.name, grant.NameFor(args[0], key)),
+		Role:        role,
+		Key:         key,
+		Owner:       opts.owner,
+		Max:         cmp.Or(opts.holders, opts.uses),
+		Reusable:    opts.reusable,
+		ValidMillis: opts.valid.Milliseconds(),
+	}
+	if _, err := operator.Invite(cmd.Context(), invite); err != nil {
+		return err
+	}
+	if err := opts.showLine(cmd, &invite, line); err != nil || !role.Waits() {
+		return err
+	}
+
+	// If a script captures the line, nobody can use it before this command ends.
+	isAttended := isTerminal(cmd.InOrStdin()) && terminalWidth(cmd.OutOrStdout()) > 0 && !asJSON(cmd)
+	if !isAttended && !opts.yes {
+		remark(cmd, "Then run: %s", acceptCommand(invite.Name, opts.replace))
+		return nil
+	}
+	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+}
+
+// newLine returns a line with a new secret, for the region of a status.
+func (opts *inviteOptions) newLine(
+	ctx context.Context, region *client.Client, status *client.Status, role grant.Role,
+) (*invitation.Line, error) {
+	line := &invitation.Line{Role: role, Federation: status.Federation, Region: status.Region, Addresses: opts.address}
+	_, _ = rand.Read(line.Secret[:]) // it never fails
+
+	document, err := hex.DecodeString(status.Document.Digest)
+	if err != nil {
+		return nil, fmt.Errorf("the node's digest of the federation document: %w", err)
+	}
+	copy(line.Document[:], document)
+
+	history, err := hex.DecodeString(status.VoterHistory)
+	if err != nil {
+		return nil, fmt.Errorf("the node's digest of the history of voters: %w", err)
+	}
+	copy(line.History[:], history)
+
+	if len(line.Addresses) > 0 {
+		return line, nil
+	}
+
+	known, err := region.Peers(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	line.Addresses = operate.ContactAddresses(status, known.Peers)
+	if len(line.Addresses) == 0 {
+		return nil, fmt.Errorf("node %s knows no address of a voter: name one with --address", status.Node)
+	}
+	return line, nil
+}
+
+// showLine prints the newcomer's command to standard output, and its explanation to standard error.
+func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, line *invitation.Line) error {
+	command := line.Command() + " " + line.String()
+	if line.Command() == "" {
+		command = "export " + invitation.Env + "=" + line.String()
+	}
+
+	admits := format.Count(invite.Max, string(line.Role), string(line.Role)+"s")
+	if invite.Reusable {
+		admits += " at a time"
+	}
+
+	expires := time.Now().Add(opts.valid)
+	remark(cmd, "Invitation %s is for %s, until %s. Keep the line secret.",
+		invite.Name, admits, expires.Format("2006-01-02 15:04 MST"))
+	if p2p.OnLoopback(line.Addresses) {
+		remark(cmd, "Its addresses work only on the machine of the voters; --address names others.")
+	}
+	remark(cmd, "On each new machine, run:")
+
+	result := map[string]any{
+		"name":      invite.Name,
+		"role":      line.Role,
+		"region":    line.Region,
+		"line":      line.String(),
+		"command":   command,
+		"addresses": line.Addresses,
+		"expires":   expires.UTC().Format(time.RFC3339),
+	}
+	if asJSON(cmd) {
+		return show(cmd, result, nil)
+	}
+
+	// The line must not be folded to the terminal's width.
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), command)
+	return err
+}
+
+// remark is [note], except with --json.
+func remark(cmd *cobra.Command, format string, args ...any) {
+	if !asJSON(cmd) {
+		note(cmd, format, args...)
+	}
+}

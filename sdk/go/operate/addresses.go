@@ -1,0 +1,76 @@
+package operate
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// An invitation names several voters, so that it works while one is down. More would make its line too long to paste.
+const (
+	contactVotersMax     = 3
+	addressesPerVoterMax = 3
+)
+
+// ContactAddresses returns multiaddrs with /p2p of up to three voters, first those that answer. It takes the addresses
+// that the ledger records for a voter, and otherwise those that the node knows.
+func ContactAddresses(s *client.Status, peers []client.Peer) []string {
+	seenAt := map[string][]string{s.PeerID: s.Addresses}
+	for i := range peers {
+		if peers[i].PeerID != s.PeerID {
+			seenAt[peers[i].PeerID] = peers[i].Addresses
+		}
+	}
+
+	var answering, silent [][]string
+	for _, v := range s.Voters {
+		addresses := bestAddresses(v.Addresses)
+		if len(addresses) == 0 {
+			addresses = bestAddresses(seenAt[v.PeerID])
+		}
+		for i := range addresses {
+			addresses[i] += "/p2p/" + v.PeerID
+		}
+
+		switch {
+		case v.Suffrage != client.RoleVoter || len(addresses) == 0:
+		case v.Silent:
+			silent = append(silent, addresses)
+		default:
+			answering = append(answering, addresses)
+		}
+	}
+
+	voters := slices.Concat(answering, silent)
+	return slices.Concat(voters[:min(len(voters), contactVotersMax)]...)
+}
+
+// bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
+// Loopback addresses are the last resort.
+func bestAddresses(all []string) []string {
+	var names, routed, local []string
+	for _, address := range all {
+		address, _, _ = strings.Cut(address, "/p2p/")
+		switch {
+		case strings.HasPrefix(address, "/dns"):
+			names = append(names, address)
+		case strings.HasPrefix(address, "/ip4/127."), strings.HasPrefix(address, "/ip6/::1/"):
+			local = append(local, address)
+		default:
+			routed = append(routed, address)
+		}
+	}
+
+	for _, best := range [][]string{names, routed, local} {
+		// TCP comes first, because firewalls drop UDP more often.
+		slices.SortStableFunc(best, func(a, b string) int {
+			return cmp.Compare(strings.Count(a, "/udp/"), strings.Count(b, "/udp/"))
+		})
+		if len(best) > 0 {
+			return best[:min(len(best), addressesPerVoterMax)]
+		}
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package operate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// AwaitNewcomers calls arrived once for each newcomer of an invitation that is not reusable, also for those who came
+// earlier. It returns nil when the invitation is used up, and an error if it expires or is revoked before that.
+func AwaitNewcomers(
+	ctx context.Context, c *client.Client, invitation *wire.Grant, arrived func(*wire.Grant) error,
+) error {
+	seen := map[string]bool{}
+	for {
+		now, err := c.Grant(ctx, invitation.Name)
+		if err != nil {
+			return err
+		}
+
+		// An invitation for one use passes its name on to its newcomer.
+		if now.Via == invitation.Key {
+			return arrived(now)
+		}
+		if now.Key != invitation.Key {
+			return fmt.Errorf("invitation %s has ended, and something else has its name now", invitation.Name)
+		}
+
+		// The whole list may be long, so it is read only if there is news.
+		if now.Uses > int64(len(seen)) {
+			if err := reportNewcomers(ctx, c, invitation.Key, seen, arrived); err != nil {
+				return err
+			}
+		}
+		if now.Uses >= now.Max {
+			return nil
+		}
+		if now.State != string(grant.Active) {
+			return fmt.Errorf("invitation %s is %s, after %d of %d uses", now.Name, now.State, now.Uses, now.Max)
+		}
+
+		if err := periodic.Sleep(ctx, voterPollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// reportNewcomers calls arrived for the newcomers of an invitation's key that are not in seen, and adds them.
+func reportNewcomers(
+	ctx context.Context, c *client.Client, via string, seen map[string]bool, arrived func(*wire.Grant) error,
+) error {
+	all, err := c.Grants(ctx)
+	if err != nil {
+		return err
+	}
+
+	for i := range all {
+		if all[i].Via != via || seen[all[i].Key] {
+			continue
+		}
+
+		seen[all[i].Key] = true
+		if err := arrived(&all[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// KeysOf returns all keys that a newcomer has brought.
+func KeysOf(g *wire.Grant) (keys [][32]byte, err error) {
+	for _, text := range slices.AppendSeq([]string{g.Key}, maps.Values(g.Keys)) {
+		key, err := federation.ParseKey(text)
+		if err != nil {
+			return nil, fmt.Errorf("the node's record of %q: %w", g.Name, err)
+		}
+		keys = append(keys, key)
+	}
+	return keys, nil
+}
+
+// WithOperator returns the next version of a document, in which a newcomer is an operator of a region. It returns nil
+// if the operator key is there already: then [Operator.Accept] admits the further login.
+func WithOperator(was *federation.Document, region string, newcomer *wire.Grant) (*federation.Document, error) {
+	key, err := federation.ParseKey(newcomer.Keys[string(grant.OperatorKey)])
+	if err != nil {
+		return nil, fmt.Errorf("the operator key of %q: %w", newcomer.Name, err)
+	}
+
+	next := was.Next()
+	own, ok := next.Region(region)
+	if !ok {
+		return nil, fmt.Errorf("region %s is no longer a part of the federation", region)
+	}
+	if own.IsOperator(key) {
+		return nil, nil //nolint:nilnil // nothing changes
+	}
+
+	own.Operators = append(own.Operators, key)
+	slices.SortFunc(own.Operators, federation.Key.Compare)
+	return next, next.Check()
+}
+
+// FindOperator returns the key of a present or former operator. name is the name of a login of that operator, or the
+// first digits of the key, with or without "operator-".
+func FindOperator(grants []wire.Grant, name string) (federation.Key, error) {
+	digits := strings.TrimPrefix(name, "operator-")
+	var found []string
+	for i := range grants {
+		g := &grants[i]
+
+		// The operator of a login that was never accepted is its inviter.
+		own := g.Keys[string(grant.OperatorKey)]
+		isLogin := g.Role == string(grant.Operator) && g.Kind == string(grant.KindKey) && (own == "" || own == g.Operator)
+		matches := (isLogin && g.Name == name) || (digits != "" && strings.HasPrefix(g.Operator, digits))
+		if matches && !slices.Contains(found, g.Operator) {
+			found = append(found, g.Operator)
+		}
+	}
+
+	if len(found) != 1 {
+		return federation.Key{}, usage.Errorf("%q names %d operators, not one: `bizra access list --json` shows their keys",
+			name, len(found))
+	}
+	return federation.ParseKey(found[0])
+}
