@@ -22,6 +22,7 @@ type amendOptions struct {
 	marketOptions
 
 	constitution    string
+	address         []string
 	addOperator     []string
 	removeOperator  []string
 	operatorsNeeded int
@@ -52,6 +53,8 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.region, "region", "",
 		"region whose operators, keys, nodes or market change (default: the only region)")
 	cmd.Flags().StringVar(&opts.out, "out", "", "only write the next version to this new `file`")
+	cmd.Flags().StringArrayVar(&opts.address, "address", nil,
+		"`NODE=MULTIADDR`: replaces the addresses of a voter that the document names; may be repeated")
 	opts.addMarketFlags(cmd)
 }
 
@@ -70,6 +73,9 @@ func (opts *amendOptions) amend(
 		NewKeys:         opts.newKeys,
 	}
 	if amendment.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
+		return nil, nil, err
+	}
+	if amendment.Addresses, err = parseVoterAddresses(opts.address); err != nil {
 		return nil, nil, err
 	}
 	if amendment.Market, err = opts.marketChange(); err != nil {

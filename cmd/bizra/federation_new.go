@@ -91,7 +91,6 @@ func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
 		Operators:       opts.operators,
 		OperatorsNeeded: opts.operatorsNeeded,
 		Recovery:        true,
-		Addresses:       map[string][]string{},
 	}
 
 	canSign := 1 <= shape.OperatorsNeeded && shape.OperatorsNeeded <= shape.Operators
@@ -101,18 +100,26 @@ func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
 			shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
 
-	for _, text := range opts.address {
+	addresses, err := parseVoterAddresses(opts.address)
+	shape.Addresses = addresses
+	return shape, err
+}
+
+// parseVoterAddresses returns the values of --address NODE=MULTIADDR, by the name of the node.
+func parseVoterAddresses(given []string) (map[string][]string, error) {
+	addresses := map[string][]string{}
+	for _, text := range given {
 		voter, address, ok := strings.Cut(text, "=")
 		if !ok {
-			return shape, usagef("--address %q: it must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420", text)
+			return nil, usagef("--address %q: it must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420", text)
 		}
 		if err := federation.CheckAddresses([]string{address}); err != nil {
-			return shape, usagef("--address %q: %w", text, err)
+			return nil, usagef("--address %q: %w", text, err)
 		}
-		shape.Addresses[voter] = append(shape.Addresses[voter], address)
+		addresses[voter] = append(addresses[voter], address)
 	}
 
-	return shape, nil
+	return addresses, nil
 }
 
 func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {

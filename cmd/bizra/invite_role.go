@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/grant"
@@ -150,7 +151,8 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	}
 
 	// If a script captures the line, nobody can use it before this command ends.
-	isAttended := isTerminal(cmd.InOrStdin()) && terminalWidth(cmd.OutOrStdout()) > 0 && !asJSON(cmd)
+	out, isFile := fileOf(cmd.OutOrStdout())
+	isAttended := isTerminal(cmd.InOrStdin()) && isFile && term.IsTerminal(int(out.Fd())) && !asJSON(cmd)
 	if !isAttended && !opts.yes {
 		remark(cmd, "Then run: %s", acceptCommand(invite.Name, opts.replace))
 		return nil

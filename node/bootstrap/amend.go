@@ -25,6 +25,7 @@ import (
 type Amendment struct {
 	Constitution *constitution.Constitution
 	RemoveRegion string
+	Addresses    map[string][]string // by the name of a voter; they replace its addresses
 
 	// Region is the region that the other fields change. It may be "" if the federation has only one.
 	Region                        string
@@ -51,7 +52,7 @@ var ErrNoChange = errors.New("nothing would change")
 func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyFile, error) {
 	next := was.Next()
 	next.Constitution = *cmp.Or(a.Constitution, &next.Constitution)
-	if err := errors.Join(a.changeOperators(next), a.changeMarket(next), a.retire(next)); err != nil {
+	if err := errors.Join(a.changeOperators(next), a.changeMarket(next), a.changeAddresses(next), a.retire(next)); err != nil {
 		return nil, nil, err
 	}
 	if name := a.RemoveRegion; name != "" {
@@ -87,6 +88,24 @@ func (a *Amendment) region(d *federation.Document) (*federation.Region, error) {
 			name, len(d.Regions))
 	}
 	return r, nil
+}
+
+func (a *Amendment) changeAddresses(d *federation.Document) error {
+	voters := map[string]*federation.Voter{}
+	for i := range d.Regions {
+		region := &d.Regions[i]
+		for j := range region.Voters {
+			voters[region.Voters[j].Name] = &region.Voters[j]
+		}
+	}
+
+	for name, addresses := range a.Addresses {
+		if voters[name] == nil {
+			return usage.Errorf("--address: the document names no voter %q: `bizra federation show` lists them", name)
+		}
+		voters[name].Addresses = addresses
+	}
+	return nil
 }
 
 func (a *Amendment) changeOperators(d *federation.Document) error {

@@ -1,6 +1,7 @@
 package page_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -175,6 +176,24 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		c.change(s, &s.Regions[0])
 		if list := page.Problems(s); len(list) != 1 || list[0].Title != c.want || list[0].Do == "" {
 			t.Errorf("%+v, want one problem, %q, with an advice", list, c.want)
+		}
+	}
+}
+
+func TestFewVotersAreAProblemOnlyOnServers(t *testing.T) {
+	for _, c := range []struct {
+		address      string
+		voters, want int
+	}{
+		{"/ip4/10.0.0.1/tcp/4420", 1, 1},
+		{"/ip4/10.0.0.1/tcp/4420", 2, 1},
+		{"/ip4/10.0.0.1/tcp/4420", 3, 0},
+		{"/ip4/127.0.0.1/tcp/4420", 1, 0},
+	} {
+		voters := slices.Repeat([]client.VoterStatus{{Suffrage: client.RoleVoter}}, c.voters)
+		got := page.Problems(&client.Status{Ready: true, Addresses: []string{c.address}, Voters: voters})
+		if len(got) != c.want {
+			t.Errorf("%d voters at %s have the problems %v, want %d", c.voters, c.address, got, c.want)
 		}
 	}
 }
