@@ -295,7 +295,7 @@ func (m *Machine) addVoter(vs *voters, v Voter) error {
 	if err != nil {
 		return err
 	}
-	if spent || m.region.IsRetired(v.NodeKey) {
+	if spent {
 		return refuse(pci.RejectInvariantFailed, reasonVoterIDSpent)
 	}
 	if len(vs.Active) >= votersMax {

@@ -148,34 +148,7 @@ func (m *Machine) successor(data []byte, a *adoption) (*federation.Document, err
 	if a.decided {
 		return next, nil // this region's registry can't stop what a quorum has decided
 	}
-	if err := m.checkRetired(next); err != nil {
-		return nil, err
-	}
 	return next, m.checkNewKeys(next)
-}
-
-// checkRetired refuses a document that retires a present voter of this region. Raft would still need that voter, and
-// the others would refuse it.
-func (m *Machine) checkRetired(next *federation.Document) error {
-	own, ok := next.Region(m.cfg.Region)
-	if !ok || len(own.Retired) == 0 || own.Generation != m.region.Generation {
-		return nil
-	}
-
-	vs, err := votersOf(m.enc, m.scratch)
-	if err != nil {
-		return err
-	}
-
-	for _, v := range vs.Active {
-		if own.IsRetired(v.NodeKey) && !m.region.IsRetired(v.NodeKey) {
-			return pci.Rejectf(pci.RejectSchema,
-				"the document cannot be adopted: it retires %s, which is still a voter; "+
-					"run `bizra region remove` or `bizra region replace` first", v.Name)
-		}
-	}
-
-	return nil
 }
 
 // checkNewKeys refuses a document with a new key that is already used in this region.

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -130,8 +131,10 @@ func TestLargestChildFitsInEnvelopes(t *testing.T) {
 		c.LogKeys[long+region.Name], c.Cosign[long+region.Name] = c.LogKeys[region.Name], c.Cosign[region.Name]
 		region.Name, region.Generation = long+region.Name, 1<<52
 	}
-	for d := c.Document; len(d.Canonical()) < fsm.ChildDocumentBytesMax-70; {
-		d.Regions[0].Retired = append(d.Regions[0].Retired, fsmtest.Key(fmt.Sprint(len(d.Regions[0].Retired))).Public())
+	for i := 0; len(c.Document.Canonical()) < fsm.ChildDocumentBytesMax-70; i++ {
+		region := &c.Document.Regions[i%fsm.ChildRegionsMax]
+		region.Operators = append(region.Operators, fsmtest.Key(fmt.Sprint(i)).Public())
+		slices.SortFunc(region.Operators, federation.Key.Compare)
 	}
 	c.Document.Regions[1].Voters[0].Name += strings.Repeat("x", fsm.ChildDocumentBytesMax-len(c.Document.Canonical()))
 	r.want(pci.Success, c.Register(r.operator().Sender, "a"))

@@ -240,8 +240,15 @@ func (v *View) VoterChanges() (indexes []int64, err error) {
 	for _, voter := range voters {
 		indexes = append(indexes, voter.Index)
 	}
-	removals, err := list[int64](v, stateSpent, stateKeyOf(stateSpent, ""), PageMax)
-	return append(indexes, removals...), err
+
+	lower, upper := stateRange(stateSpent)
+	err = v.snap.Scan(lower, upper, func(_, value []byte) error {
+		var removal int64
+		err := v.enc.dec.Unmarshal(value, &removal)
+		indexes = append(indexes, removal)
+		return err
+	})
+	return indexes, err
 }
 
 // Seals returns the number of seals.

@@ -59,6 +59,7 @@ func (n *Node) startMirrors() {
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
 		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },
+		OnVoters:    n.keeper.Expect,
 		Standby:     n.isStandby(),
 		LocalVoters: n.roster.LeaderFirst,
 		Certified:   n.certificates.Size,

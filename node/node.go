@@ -75,6 +75,7 @@ type Node struct {
 	relay     *anchor.Relay
 
 	source    *discover.Source
+	keeper    *discover.Keeper
 	roster    *voters.Roster
 	asker     *voters.Asker
 	voteCheck *voters.VoteCheck
@@ -105,6 +106,7 @@ type Node struct {
 	cancel           context.CancelFunc
 	workers          sync.WaitGroup
 	peersTask        periodic.Task // runs refreshPeers
+	newVoters        atomic.Bool   // the keeper has learned something since refreshPeers
 	catchUpTask      periodic.Task // runs until the voter has caught up once
 	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
 	certificatesTask periodic.Task // see startCertificatePoll
@@ -158,6 +160,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		State:    n.state,
 		Document: n.Document,
 		Raft:     n.region.Load,
+		Changes:  func() p2p.VoterChanges { return n.access.OwnVoterChanges() },
 	}
 
 	n.chooser = &amend.Driver{
@@ -176,8 +179,8 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
-		n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startRelay, n.startStatus,
-		n.startTraces, n.startHTTP, n.startReplica,
+		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
+		n.startStatus, n.startTraces, n.startHTTP, n.startReplica,
 	} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))
@@ -197,6 +200,7 @@ func (n *Node) startHost() (err error) {
 		Ended:      n.roster.Ended,
 		Behind:     func() bool { return !n.running.Load() || n.NotReady() != "" },
 		Foreign:    n.foreignVoters,
+		NoRaft:     func() bool { return !n.runsRaft() },
 		InLedger:   n.inviter.InLedger,
 		Directory:  n.cfg.Memo.Directory,
 		Credential: n.cfg.Memo.Credential,
@@ -256,6 +260,36 @@ func (n *Node) loadDocument(ctx context.Context) error {
 	return n.access.SetDocument(n.home.Document)
 }
 
+// startKeeper loads the voters that have joined and left since the document.
+func (n *Node) startKeeper() error {
+	named, err := p2p.ParseAddresses(n.host.ID(), n.cfg.Join)
+	if err != nil {
+		return fmt.Errorf("bootstrap addresses: %w", err)
+	}
+
+	startsAsVoter := n.home.Votes()
+	n.keeper, err = discover.OpenKeeper(discover.KeeperConfig{
+		Host:   n.host,
+		Access: n.access,
+		Source: n.source,
+		Path:   n.home.Path(home.FileVoters),
+		Votes:  func() bool { return startsAsVoter || n.runsRaft() },
+		Named:  peer.AddrInfosToIDs(named),
+		OnChange: func() {
+			n.newVoters.Store(true)
+			n.peersTask.RunWithin(0)
+		},
+		Log: n.log,
+	})
+	if err != nil {
+		return err
+	}
+
+	n.closers.Add(n.keeper.Close)
+	n.roster.Refresh()
+	return nil
+}
+
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
 		BookPath:   n.cfg.Env.BookPath(n.home),
@@ -263,6 +297,7 @@ func (n *Node) startPeerManager() (err error) {
 		Invitation: n.home.Invitation,
 		Inviter:    n.invite,
 		Voters:     n.source.Answer,
+		Histories:  n.keeper,
 		Standby:    n.isStandby,
 		Logger:     n.log,
 	})

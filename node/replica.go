@@ -191,7 +191,6 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		return
 	}
 
-	n.workers.Go(n.peers.DisconnectRetired)
 	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartMirrors(own) })
 	}
@@ -326,7 +325,14 @@ const (
 // refreshPeers refreshes the roster. A member may have become a voter.
 func (n *Node) refreshPeers() time.Duration {
 	n.status.LogWaiting()
-	n.roster.Refresh()
+
+	changed := n.newVoters.Swap(false)
+	n.keeper.Expect(n.home.Identity.Region, n.roster.Refresh())
+	n.peers.DisconnectRetired()
+	if changed {
+		n.peers.VotersChanged()
+	}
+
 	if n.region.Load() == nil {
 		return peersIdleInterval
 	}

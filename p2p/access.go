@@ -43,7 +43,7 @@ var (
 	ErrUnknownProtocol   = errors.New("unknown protocol")
 	ErrStranger          = errors.New("the peer is neither in the federation document nor invited")
 	ErrInvitationExpired = errors.New("the peer's invitation has expired")
-	ErrRetired           = errors.New("the federation document has retired the node's key")
+	ErrRetired           = errors.New("the node was removed from its region's voters")
 	ErrClient            = errors.New("an agent's key may only submit proofs and use the HTTP interface")
 	ErrForeignRegion     = errors.New("the peer belongs to another region")
 	ErrOwnRegion         = errors.New("the protocol is for other regions, and the peer belongs to this one")
@@ -149,6 +149,9 @@ type AccessConfig struct {
 	Directory func(d *federation.Document) *Directory
 	// Credential is [NewCredential], or a version that shares credentials between nodes in one process.
 	Credential func(text []byte, d *federation.Document) (*Credential, error)
+	// NoRaft reports whether this node runs no Raft. It then does not learn whom other regions have removed, and gives
+	// their voters no entries and patterns. Nil: it runs Raft.
+	NoRaft func() bool
 	// Logger receives refusals. Nil: slog.Default().
 	Logger *slog.Logger
 }
@@ -159,6 +162,9 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	}
 	if c.Client == nil {
 		c.Client = func(peer.ID) bool { return false }
+	}
+	if c.NoRaft == nil {
+		c.NoRaft = func() bool { return false }
 	}
 	if c.Foreign == nil {
 		c.Foreign = func() map[peer.ID]ForeignVoter { return nil }
@@ -192,6 +198,7 @@ type Access struct {
 	own        *ownRegion                // cache; nil before the first use
 	awaited    map[peer.ID]chan struct{} // closed when the stranger is admitted; at most awaitedMax
 
+	changes map[string]VoterChanges // by region; under mu
 	refused refusalLog
 }
 
@@ -216,10 +223,9 @@ func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
 		return fmt.Errorf("access: federation document %q version %d has no region %q", d.Name, d.Version, a.cfg.Region)
 	}
-	l := a.cfg.Directory(d)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.listed.Store(l)
+	a.listed.Store(a.directory(d))
 	maps.DeleteFunc(a.admitted, func(_ peer.ID, c *Credential) bool { return c.Invitation.checkDocument(d) != nil })
 	a.admissions++
 	return nil
@@ -243,14 +249,14 @@ func (a *Access) Role(p peer.ID) Role {
 func (a *Access) role(p peer.ID) (role Role, expired bool) {
 	listed := a.listed.Load()
 
-	// A region retires a key only for itself. If another region lists it, it is still a voter there.
-	if listed.retiredBy(p, a.cfg.Region) && len(listed.roles[p].regions)+len(a.claims(p)) == 0 {
-		return Stranger, false
-	}
-
 	raft, known := a.cfg.Raft()
 	if role := a.roleOf(p, listed, raft, known); role != Stranger {
 		return role, false
+	}
+
+	// A region retires a key only for itself. If another region lists it, it is still a voter there.
+	if listed.retiredBy(p, a.cfg.Region) && len(a.claims(p)) == 0 {
+		return Stranger, false
 	}
 
 	a.mu.Lock()
@@ -333,7 +339,12 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 
 	role, expired := a.role(p)
 	switch {
+	case role == Foreign && (proto == ProtocolEntries || proto == ProtocolPatterns) && a.cfg.NoRaft():
+		return ErrForeignRegion
 	case slices.Contains(a.rules[i].From, role):
+		return nil
+	case proto == ProtocolStatus && a.Removed(p):
+		// A voter that a recovery has left behind must learn that, and stop. The handler tells it nothing else.
 		return nil
 	case role == Foreign && slices.Contains(a.rules[i].From, Client) && a.cfg.Client(p):
 		// Otherwise another region could lock out an agent by listing its key as a voter.
@@ -363,10 +374,11 @@ func (a *Access) unsure(proto protocol.ID, refusal error) bool {
 	return forClients && errors.Is(refusal, ErrStranger) && a.cfg.Behind != nil && a.cfg.Behind()
 }
 
-// Listed returns the peer's addresses from the document and from other regions' ledgers that can be dialed. The caller
+// Listed returns the peer's addresses from the document, the histories and the mirrors that can be dialed. The caller
 // must not change them.
 func (a *Access) Listed(p peer.ID) []string {
-	return append(slices.Clip(a.inDocument(p)), usable(a.cfg.Foreign()[p].Addresses, nil)...)
+	later := slices.Concat(a.cfg.Foreign()[p].Addresses, a.listed.Load().laterVoters()[p].Addresses)
+	return append(slices.Clip(a.inDocument(p)), usable(later, nil)...)
 }
 
 // inDocument returns the addresses from the document alone.

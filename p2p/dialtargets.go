@@ -288,6 +288,9 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 	}
 
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return k.access.retired(id) })
+	for _, id := range k.lostVoters() {
+		wanted[id] = true
+	}
 	return wanted
 }
 

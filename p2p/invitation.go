@@ -184,9 +184,6 @@ func (inv *Invitation) checkDocument(d *federation.Document) error {
 	if !r.IsOperator(inv.Operator) {
 		return fmt.Errorf("%w: key %v is not an operator of region %q", ErrInvitation, inv.Operator, inv.Region)
 	}
-	if r.IsRetired(inv.Node) {
-		return fmt.Errorf("%w: %w; this node needs a new home", ErrInvitation, ErrRetired)
-	}
 	return nil
 }
 

@@ -46,6 +46,8 @@ type PeerManagerConfig struct {
 	Inviter    Inviter  // answers nodes that ask for an invitation; nil refuses them
 	// Voters tells clients who votes. It may be nil.
 	Voters VoterSource
+	// Histories learns of voters that the document does not list. It may be nil.
+	Histories Histories
 
 	// Standby reports whether another voter of this region connects to all other regions, so that this one needs few
 	// connections. It is called often. Nil means never.
@@ -107,6 +109,7 @@ type PeerManager struct {
 	exchanging periodic.Task
 	dials      chan struct{} // semaphore
 	exchanges  chan struct{} // semaphore
+	cutOff     sync.Map      // the peers that DisconnectRetired has disconnected
 	stale      atomic.Bool   // new addresses arrived since targets was computed
 	news       atomic.Bool   // new addresses arrived since the last exchange was scheduled
 
@@ -153,7 +156,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 	}
 
 	join := &joinServer{
-		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress,
+		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress, histories: k.cfg.Histories,
 		inviter: cfg.Inviter, voters: cfg.Voters, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst),
 	}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
@@ -172,6 +175,7 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 	}
 
 	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	cfg.Histories = cmp.Or[Histories](cfg.Histories, noHistories{})
 	cfg.timing = cmp.Or(cfg.timing, defaultTiming())
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -216,6 +220,7 @@ func (k *PeerManager) Learn(records []PeerRecord) {
 		}
 
 		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
+			k.checkMentioned(id, &r)
 			continue
 		}
 		if k.book.Learn(id, r.Addresses) {
@@ -490,11 +495,16 @@ func (k *PeerManager) exchange(id peer.ID) error {
 		Invitation: k.cfg.Invitation,
 		Addresses:  k.network.addresses(),
 		NoDocument: true,
+		History:    k.cfg.Histories.Summary(),
 	}
 
 	response, err := k.network.exchange(ctx, id, request)
 	if err != nil {
 		return err
+	}
+
+	if len(response.History) > 0 {
+		k.cfg.Histories.Shown(id, response.Region, response.History)
 	}
 
 	var own []string // the peer's own addresses
@@ -508,7 +518,9 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	}
 
 	k.Learn(others)
-	if response.Role == Stranger.String() {
+
+	// A peer that has just been shown a history needs a moment to verify it.
+	if response.Role == Stranger.String() && request.History == nil {
 		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, "+
 			"has another federation document, or rejected the invitation", "peer", id)
 	}

@@ -225,7 +225,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	h := newHost(t, fed.Nodes["a"][0])
 	access := newAccess(t, "a", fed.Document)
 	book := OpenAddressBook("", quiet())
-	j := &joinServer{host: h, access: access, book: book, onNewAddress: func(peer.ID) {}}
+	j := &joinServer{host: h, access: access, book: book, onNewAddress: func(peer.ID) {}, histories: noHistories{}}
 	for i := range 2 * JoinPeersMax {
 		key := fsmtest.Key(fmt.Sprint("member-", i))
 		id := idOf(t, key)

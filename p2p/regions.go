@@ -15,11 +15,15 @@ type Directory struct {
 	document *federation.Document
 	roles    map[peer.ID]listedPeer
 	voters   map[string][]peer.ID // by region, sorted
-	retired  map[peer.ID][]string // the regions that have retired a key
+
+	// From the histories of voters; empty in a shared directory.
+	later   map[peer.ID]ForeignVoter // voters; those of this node's region have only addresses
+	retired map[peer.ID][]string     // the regions that have removed a voter
+	own     VoterChanges
 }
 
 type listedPeer struct {
-	regions   []string // exactly one
+	regions   []string // one, or none after its removal
 	addresses []string // that can be dialed
 }
 
@@ -29,19 +33,10 @@ func NewDirectory(d *federation.Document) *Directory {
 		document: d,
 		roles:    make(map[peer.ID]listedPeer),
 		voters:   make(map[string][]peer.ID),
-		retired:  make(map[peer.ID][]string),
 	}
 
 	for _, r := range d.Regions {
-		for _, key := range r.Retired {
-			id := PeerID(key)
-			directory.retired[id] = append(directory.retired[id], r.Name)
-		}
-
 		for _, v := range r.Voters {
-			if r.IsRetired(v.NodeKey) {
-				continue
-			}
 			id := PeerID(v.NodeKey)
 			directory.roles[id] = listedPeer{regions: []string{r.Name}, addresses: usable(v.Addresses, nil)}
 			directory.voters[r.Name] = append(directory.voters[r.Name], id)
@@ -64,25 +59,23 @@ func (a *Access) retired(p peer.ID) bool {
 	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Stranger
 }
 
-// claims returns the other regions whose ledgers list the peer as a voter, except those that have retired it. A mirror
-// that is behind, or that a thief has forged, may still list a retired key. The caller must not change the result.
+// claims returns the other regions whose histories or ledgers list the peer as a voter, except those that have retired
+// it. A mirror that is behind, or that a thief has forged, may still list a retired key. The caller must not change the
+// result.
 func (a *Access) claims(p peer.ID) []string {
-	regions := a.cfg.Foreign()[p].Regions
+	mirrored := a.cfg.Foreign()[p].Regions
 	l := a.listed.Load()
-	if l == nil || len(l.retired[p]) == 0 {
-		return regions
+	if l.laterVoters() == nil {
+		return mirrored
 	}
-	return slices.DeleteFunc(slices.Clone(regions), func(region string) bool { return l.retiredBy(p, region) })
-}
 
-// DisconnectRetired closes the connections to retired keys, and with them the streams in both directions. Call it after
-// [Access.SetDocument].
-func (k *PeerManager) DisconnectRetired() {
-	for id := range k.access.listed.Load().retired {
-		if k.network.connected(id) && k.access.retired(id) {
-			k.network.disconnect(id)
+	regions := l.later[p].Regions
+	for _, region := range mirrored {
+		if !slices.Contains(regions, region) && !l.retiredBy(p, region) {
+			regions = append(slices.Clip(regions), region)
 		}
 	}
+	return regions
 }
 
 // ownRegion caches the nodes of this region, together with the inputs that it was computed from.
@@ -144,7 +137,7 @@ func (a *Access) ownRegion() *ownRegion {
 
 	slices.Sort(own.all)
 	own.all = slices.DeleteFunc(slices.Compact(own.all), func(id peer.ID) bool {
-		return listed.retiredBy(id, a.cfg.Region)
+		return listed.retiredBy(id, a.cfg.Region) && a.roleOf(id, listed, raft, known) < Member
 	})
 	for _, id := range own.all {
 		switch a.roleOf(id, listed, raft, known) {
@@ -162,7 +155,7 @@ func (a *Access) ownRegion() *ownRegion {
 
 // roleOf returns the role according to the Raft configuration and the document, or [Stranger].
 func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, hasRaft bool) Role {
-	if hasRaft && !listed.retiredBy(p, a.cfg.Region) {
+	if hasRaft {
 		if _, ok := raft.Voters[p]; ok {
 			return Voter
 		}
@@ -175,9 +168,9 @@ func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, hasRaft bo
 		return Stranger
 	}
 
-	entry, ok := listed.roles[p]
+	entry := listed.roles[p]
 	switch {
-	case !ok:
+	case len(entry.regions) == 0:
 		return Stranger
 	case entry.regions[0] != a.cfg.Region:
 		return Foreign
@@ -189,7 +182,7 @@ func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, hasRaft bo
 	}
 }
 
-// ForeignVoter is a voter of other regions, according to their ledgers.
+// ForeignVoter is a voter of other regions, according to their histories or ledgers.
 //
 // A node votes in one region, but a region can list any key as a voter. The ledgers don't show which of several regions
 // is right. So the key counts for each of them, and no region can take a voter from another by listing it too. Where
@@ -219,7 +212,7 @@ func (a *Access) otherRegions() int {
 	return 0
 }
 
-// ForeignVoters returns the voters of another region according to the document and to its ledger, sorted.
+// ForeignVoters returns the voters of another region according to the document, its history and its ledger, sorted.
 func (a *Access) ForeignVoters(region string) []peer.ID { return a.votersOf(region)[region] }
 
 // votersOf returns the same as ForeignVoters for several regions. It reads the list of all ledgers' voters only once.
@@ -236,19 +229,25 @@ func (a *Access) votersOf(regions ...string) map[string][]peer.ID {
 		}
 	}
 
-	for id, v := range a.cfg.Foreign() {
-		for _, region := range v.Regions {
-			ids, asked := voters[region]
-			if asked && !slices.Contains(ids, id) && !directory.retiredBy(id, region) && a.Role(id) == Foreign {
-				voters[region] = append(ids, id)
-			}
-		}
-	}
-
+	a.addClaimed(voters, a.cfg.Foreign())
+	a.addClaimed(voters, directory.laterVoters())
 	for _, ids := range voters {
 		slices.Sort(ids)
 	}
 	return voters
+}
+
+// addClaimed adds voters to those of their regions that are in byRegion.
+func (a *Access) addClaimed(byRegion map[string][]peer.ID, claimed map[peer.ID]ForeignVoter) {
+	directory := a.listed.Load()
+	for id, v := range claimed {
+		for _, region := range v.Regions {
+			ids, asked := byRegion[region]
+			if asked && !slices.Contains(ids, id) && !directory.retiredBy(id, region) && a.Role(id) == Foreign {
+				byRegion[region] = append(ids, id)
+			}
+		}
+	}
 }
 
 // Foreign returns the voters of another region in the order in which this node should use them: connected ones first.

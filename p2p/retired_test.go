@@ -11,52 +11,49 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-// TestSecurityARetiredKeyHasNoRights: region a retires a bootstrap voter, a later voter and a member, while Raft's
-// configuration and the copies of its ledger still list them. It also tries to retire the nodes of region b.
+// TestSecurityARetiredKeyHasNoRights: region a removes a bootstrap voter and a later voter, while the copies of its
+// ledger still list them. It also tries to retire the nodes of region b.
 func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	fed := fsmtest.New(3, 3)
-	founder, later, member := fed.Nodes["a"][0], fsmtest.Key("later"), fsmtest.Key("member")
+	founder, later := idOf(t, fed.Nodes["a"][0]), idOf(t, fsmtest.Key("later"))
 	founderOfB, laterOfB := fed.Nodes["b"][0], fsmtest.Key("later of b")
 	copies := func() map[peer.ID]ForeignVoter {
 		return map[peer.ID]ForeignVoter{
-			idOf(t, founder):  {Regions: []string{"a"}},
-			idOf(t, later):    {Regions: []string{"a"}},
+			founder:           {Regions: []string{"a"}},
+			later:             {Regions: []string{"a"}},
 			idOf(t, laterOfB): {Regions: []string{"a", "b"}},
 		}
 	}
 
+	inRaft := []peer.ID{later}
 	home := newAccessWith(t, AccessConfig{
 		Region: "a", Client: func(peer.ID) bool { return true },
-		Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{idOf(t, later)}, nil), true },
+		Raft: func() (RaftPeers, bool) { return NewRaftPeers(inRaft, nil), true },
 	}, fed.Document)
 	abroad := newAccessWith(t, AccessConfig{Region: "c", Foreign: copies}, fed.Document)
-	invitation := invite(t, fed, "a", member)
-	if _, err := home.Admit(idOf(t, member), invitation); err != nil {
-		t.Fatal(err)
+
+	for _, a := range []*Access{home, abroad} {
+		if err := errors.Join(a.Allow(founder, ProtocolEntries), a.Allow(later, ProtocolEntries)); err != nil {
+			t.Fatalf("region %s refuses a node before it is retired: %v", a.Region(), err)
+		}
+		a.SetVoterChanges(map[string]VoterChanges{
+			"a": {Retired: []peer.ID{founder, later, idOf(t, founderOfB), idOf(t, laterOfB)}},
+		})
 	}
 
-	next := fed.Document.Next()
-	next.Regions[0].Retired = []federation.Key{
-		founder.Public(), later.Public(), member.Public(), founderOfB.Public(), laterOfB.Public(),
+	if err := home.Allow(later, ProtocolRaft); err != nil {
+		t.Errorf("a removed voter that Raft still needs is refused: %v", err)
 	}
-	for a, ids := range map[*Access][]peer.ID{
-		home:   {idOf(t, founder), idOf(t, later), idOf(t, member)},
-		abroad: {idOf(t, founder), idOf(t, later)},
-	} {
-		if slices.ContainsFunc(ids, func(id peer.ID) bool { return a.Allow(id, ProtocolEntries) != nil }) {
-			t.Fatalf("region %s refuses a node before it is retired", a.Region())
-		}
-		if err := a.SetDocument(next); err != nil {
-			t.Fatal(err)
-		}
+	inRaft = nil
 
-		for i, id := range ids {
+	for _, a := range []*Access{home, abroad} {
+		for i, id := range []peer.ID{founder, later} {
 			for _, rule := range Rules() {
-				if err := a.Allow(id, rule.Protocol); rule.Protocol != ProtocolJoin && !errors.Is(err, ErrRetired) {
+				learnsOfRemoval := rule.Protocol == ProtocolJoin || (rule.Protocol == ProtocolStatus && a == home)
+				if err := a.Allow(id, rule.Protocol); learnsOfRemoval == errors.Is(err, ErrRetired) {
 					t.Errorf("region %s, retired key %d, %s: %v", a.Region(), i, rule.Protocol, err)
 				}
 			}
@@ -64,10 +61,6 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 				t.Errorf("region %s still uses retired key %d as a peer", a.Region(), i)
 			}
 		}
-	}
-
-	if _, err := home.Admit(idOf(t, member), invitation); !errors.Is(err, ErrRetired) {
-		t.Errorf("the retired member shows its invitation again: %v", err)
 	}
 
 	for _, id := range []peer.ID{idOf(t, founderOfB), idOf(t, laterOfB)} {
@@ -96,12 +89,7 @@ func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 
 		elapse(time.Second)
 		before := srv.Stats().Open
-		next := fed.Document.Next()
-		next.Regions[0].Retired = []federation.Key{fed.Nodes["a"][1].Public()}
-		if err := access.SetDocument(next); err != nil {
-			t.Fatal(err)
-		}
-
+		access.SetVoterChanges(map[string]VoterChanges{"a": {Retired: []peer.ID{thief.ID()}}})
 		k.DisconnectRetired()
 		elapse(time.Minute)
 		if after := srv.Stats().Open; before != 1 || after != 0 || Connected(node, thief.ID()) {

@@ -233,7 +233,7 @@ func noteContents(cmd *cobra.Command, from backup.Dir) {
 func voterAddress(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok {
 		for _, v := range r.Voters {
-			if len(v.Addresses) > 0 && !r.IsRetired(v.NodeKey) {
+			if len(v.Addresses) > 0 {
 				return fmt.Sprintf("%s/p2p/%v", v.Addresses[0], p2p.PeerID(v.NodeKey))
 			}
 		}

@@ -176,10 +176,6 @@ func printRegions(w io.Writer, doc *federation.Document) {
 			}
 		}
 
-		for _, k := range r.Retired {
-			fmt.Fprintf(w, "  retired node\t%v\n", k)
-		}
-
 		if r.Market != nil {
 			fmt.Fprintf(w, "  market\t%s\n", operate.DescribeMarket(r.Market))
 		}

@@ -28,7 +28,6 @@ type amendOptions struct {
 	operatorsNeeded int
 	recoveryKey     string
 	newKeys         string
-	retireNode      []string
 	removeRegion    string
 	region          string
 	out             string
@@ -47,8 +46,6 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 		"public `key` that replaces lost or stolen operator keys")
 	cmd.Flags().StringVar(&opts.newKeys, "new-keys", "",
 		"with --out: `folder` for new keys; the region continues its ledger with them")
-	cmd.Flags().StringArrayVar(&opts.retireNode, "retire-node", nil,
-		"peer ID, key or bootstrap voter's name of a `node` to shut out; may be repeated")
 	cmd.Flags().StringVar(&opts.removeRegion, "remove-region", "", "`name` of a region that leaves the federation")
 	cmd.Flags().StringVar(&opts.region, "region", "",
 		"region whose operators, keys, nodes or market change (default: the only region)")
@@ -69,7 +66,6 @@ func (opts *amendOptions) amend(
 		RemoveOperators: opts.removeOperator,
 		OperatorsNeeded: opts.operatorsNeeded,
 		RecoveryKey:     opts.recoveryKey,
-		Retire:          opts.retireNode,
 		NewKeys:         opts.newKeys,
 	}
 	if amendment.Constitution, err = chosenConstitution(cmd, opts.constitution, &was.Constitution); err != nil {
@@ -85,7 +81,7 @@ func (opts *amendOptions) amend(
 	next, newKeys, err = bootstrap.Amend(was, amendment)
 	if errors.Is(err, bootstrap.ErrNoChange) {
 		return nil, nil, usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, "+
-			"--recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource",
+			"--recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
 			err)
 	}
 	return next, newKeys, err

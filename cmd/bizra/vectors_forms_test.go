@@ -345,13 +345,13 @@ func (f *forger) records() {
 	f.add("a state in a ledger of 4,106 entries", "", fed, large)
 }
 
-// chosen adds a case in which four regions choose the next document. Region d has a market and a retired key before.
+// chosen adds a case in which four regions choose the next document. Region d has a market before.
 func (f *forger) chosen(
 	name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string,
 ) {
 	first := fsmtest.New(4, 1, fsmtest.Open)
 	was := first.Next(func(d *federation.Document) {
-		d.Regions[3].Market, d.Regions[3].Retired = fsmtest.New(1, 1, fsmtest.Market).Document.Regions[0].Market, []federation.Key{keyOf("retired")}
+		d.Regions[3].Market = fsmtest.New(1, 1, fsmtest.Market).Document.Regions[0].Market
 	})
 	next := was.Document.Next()
 	if change != nil {
@@ -432,7 +432,6 @@ func (f *forger) successors() {
 		r.FormerLogKeys = nil
 	})
 	f.chosen("a founding voter changes", fails, func(_ *document, r *region) { r.Voters[0].NodeKey = keyOf("voter") })
-	f.chosen("a retired key returns", fails, func(_ *document, r *region) { r.Retired = nil })
 	f.chosen("a market is removed", fails, func(_ *document, r *region) { r.Market = nil })
 	f.chosen("a supply is lowered", fails, func(_ *document, r *region) { r.Market.Supply-- })
 	f.chosen("a key in two roles", fails, func(d *document, r *region) { r.RecoveryKey = d.Regions[0].LogKey })
@@ -444,10 +443,6 @@ func (f *forger) successors() {
 	})
 	f.chosen("regions in another order", fails, func(d *document, r *region) {
 		d.Regions[2], d.Regions[3] = *r, d.Regions[2]
-	})
-	f.chosen("a log key is retired", fails, func(_ *document, r *region) { r.Retired = append(r.Retired, r.LogKey) })
-	f.chosen("a key is retired twice", fails, func(_ *document, r *region) {
-		r.Retired = append(r.Retired, r.Retired[0])
 	})
 	f.chosen("a voter's name twice", fails, func(d *document, r *region) {
 		replace(r, 0)

@@ -192,10 +192,6 @@ func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterCh
 	}
 	if change.Leaves != "" {
 		note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", named.Leaves)
-		note(cmd,
-			"Its key can still read the ledger. Retire it, and propose the new document:\n"+
-				"  bizra federation propose --from federation.json --region %s --retire-node %s --out next.json",
-			status.Region, change.Leaves)
 	}
 
 	return done(cmd, r, "%s", result)

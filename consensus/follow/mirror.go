@@ -392,6 +392,9 @@ func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) {
 		c.voters = voters
 		c.set.setVoters(c.region, voters)
+		if onVoters := c.set.cfg.OnVoters; onVoters != nil {
+			onVoters(c.region, voters)
+		}
 	}
 	c.note(func(st *MirrorStatus) { st.Blame = nil })
 	c.feed.Advance(size, sealed)

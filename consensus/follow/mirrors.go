@@ -105,6 +105,8 @@ type MirrorsConfig struct {
 	Pause func(region string) (why string)
 	// OnOpened is called when a mirror can be read that contains a seal.
 	OnOpened func(region string)
+	// OnVoters is called when a mirror lists other voters than before. It must not block, and may be nil.
+	OnVoters func(region string, voters []fsm.Voter)
 	// Standby starts the mirrors as standbys; see [Mirrors.SetStandby].
 	Standby bool
 	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.

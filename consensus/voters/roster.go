@@ -19,15 +19,16 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Roster knows the voters and clients of a node's region. It combines three sources that may differ for a while: the
-// federation document, the ledger and Raft's configuration. All exported fields are required. It is safe for concurrent
-// use.
+// Roster knows the voters and clients of a node's region. It combines four sources that may differ for a while: the
+// federation document, the history of voters, the ledger and Raft's configuration. All exported fields are required. It
+// is safe for concurrent use.
 type Roster struct {
 	Self     peer.ID
 	Region   string
 	State    fsm.ViewOpener
 	Document func() *federation.Document
-	Raft     func() *region.Region // nil while the node is a member
+	Raft     func() *region.Region   // nil while the node is a member
+	Changes  func() p2p.VoterChanges // [p2p.Access.OwnVoterChanges]
 
 	last atomic.Pointer[p2p.RaftPeers] // as of the last Refresh
 }
@@ -40,8 +41,8 @@ func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 	return p2p.RaftPeers{}, false
 }
 
-// Refresh updates the result of [Roster.RaftPeers].
-func (ro *Roster) Refresh() {
+// Refresh updates the result of [Roster.RaftPeers]. It returns the voters that the ledger lists.
+func (ro *Roster) Refresh() []fsm.Voter {
 	var voters, others []peer.ID
 	if r := ro.Raft(); r != nil {
 		for _, s := range r.Configuration().Servers {
@@ -63,12 +64,33 @@ func (ro *Roster) Refresh() {
 		}
 	}
 
-	// Include the voters that the ledger lists. A new voter can become the leader before this node's Raft configuration
-	// has it.
-	voters = append(voters, ro.Listed()...)
+	// A new voter can become the leader before this node's Raft configuration has it.
+	listed := ro.listedVoters()
+	chosen := ro.chosen(listed)
+	voters = append(voters, chosen...)
+
+	// A member that is to vote may get the region's keys from the very voter that it replaces.
+	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(chosen, ro.Self) {
+		voters = slices.AppendSeq(voters, maps.Keys(last.Voters))
+	}
+
 	if len(voters) > 0 {
 		ro.last.Store(new(p2p.NewRaftPeers(voters, others)))
 	}
+	return listed
+}
+
+// chosen returns the voters that the operators want, by the ledger and the history. A ledger that is catching up lists
+// voters that were removed long ago.
+func (ro *Roster) chosen(listed []fsm.Voter) []peer.ID {
+	changes := ro.Changes()
+	ids := slices.Collect(maps.Keys(changes.Voters))
+	for _, v := range listed {
+		if id := p2p.PeerID(v.NodeKey); !slices.Contains(changes.Retired, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // Listed returns the voters that the ledger lists. There are none before the first entry.
@@ -82,7 +104,7 @@ func (ro *Roster) Listed() (ids []peer.ID) {
 // KnownVoter implements [region.Config.KnownVoter].
 func (ro *Roster) KnownVoter(id raft.ServerID) bool {
 	p, err := peer.Decode(string(id))
-	return err == nil && slices.Contains(ro.Listed(), p)
+	return err == nil && slices.Contains(ro.chosen(ro.listedVoters()), p)
 }
 
 // OtherVoters returns the other voters of the region that this node knows.
@@ -93,14 +115,6 @@ func (ro *Roster) OtherVoters() (ids []peer.ID) {
 		for _, v := range own.Voters {
 			ids = append(ids, p2p.PeerID(v.NodeKey))
 		}
-	}
-
-	// Leave out retired voters. A member that is catching up still has them in its ledger.
-	if own, ok := ro.Document().Region(ro.Region); ok && len(own.Retired) > 0 {
-		ids = slices.DeleteFunc(ids, func(id peer.ID) bool {
-			key, err := p2p.NodeKey(id)
-			return err == nil && own.IsRetired(key)
-		})
 	}
 
 	return ro.others(ids)
@@ -220,7 +234,7 @@ func (ro *Roster) Removed(r *region.Region) bool {
 
 func (ro *Roster) unlisted() bool {
 	voters := ro.Listed()
-	return len(voters) > 0 && !slices.Contains(voters, ro.Self)
+	return (len(voters) > 0 && !slices.Contains(voters, ro.Self)) || slices.Contains(ro.Changes().Retired, ro.Self)
 }
 
 // CanCatchUp returns an error if this voter waits in vain for its region: the region is not bootstrapped, or has

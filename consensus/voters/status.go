@@ -122,10 +122,14 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 		}
 
 		status.Acknowledged = cfg.Acknowledged(from)
+		removed := access.Removed(from)
+		if removed {
+			status = &NodeStatus{Region: status.Region, Recoveries: status.Recoveries}
+		}
 		if request.Process != nil && cfg.Twins != nil {
 			status.Process = cfg.Twins.answer(from, request)
 		}
-		if request.Reach {
+		if request.Reach && !removed {
 			status.Reached = cfg.reach(ctx, from, reachLimit)
 		}
 		return status, nil

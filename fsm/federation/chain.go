@@ -32,7 +32,6 @@ func (d *Document) Next() *Document {
 		r.Logins = slices.Clone(r.Logins)
 		r.Voters = slices.Clone(r.Voters)
 		r.FormerLogKeys = slices.Clone(r.FormerLogKeys)
-		r.Retired = slices.Clone(r.Retired)
 		if r.Market != nil {
 			rules := *r.Market
 			r.Market = &rules
@@ -67,7 +66,7 @@ func (d *Document) KeysSince() int64 {
 
 // CheckSuccessor checks that next may come in force after this document. It must be the next version of the same
 // federation. It may change the constitution. In each region, it may change the operators, the voters' addresses and
-// the numbers of the market, and retire node keys. It may also do one of the following with one region: add it, remove
+// the numbers of the market. It may also do one of the following with one region: add it, remove
 // it, give it new keys, or begin its next generation.
 func (d *Document) CheckSuccessor(next *Document) error {
 	switch {
@@ -169,9 +168,6 @@ func (r *Region) checkSuccessor(next *Region, version int64) error {
 			"`bizra federation propose --new-keys` adds them")
 	case !slices.EqualFunc(next.Voters, r.Voters, sameVoter):
 		return fmt.Errorf("the founding voters cannot be changed: `bizra region` changes who votes, in the ledger")
-	case len(next.Retired) < len(r.Retired) || !slices.Equal(next.Retired[:len(r.Retired)], r.Retired):
-		return fmt.Errorf(
-			"retired must begin with the keys that it had: a retired key never returns, so give that node a new home")
 	case next.Keeps != r.Keeps:
 		return fmt.Errorf("keeps cannot be changed, except for a region that begins a generation")
 	}

@@ -20,11 +20,10 @@ import (
 // Limits of a document.
 const (
 	DocumentBytesMax = 1 << 20
-	RegionsMax       = 149  // a note has at most 100 signatures, and a certificate a quorum of them
-	OperatorsMax     = 16   // for each region
-	FormerKeysMax    = 64   // for each region, in one generation
-	RetiredMax       = 1024 // for each region
-	AddressesMax     = 8    // for each voter
+	RegionsMax       = 149 // a note has at most 100 signatures, and a certificate a quorum of them
+	OperatorsMax     = 16  // for each region
+	FormerKeysMax    = 64  // for each region, in one generation
+	AddressesMax     = 8   // for each voter
 	AddressBytesMax  = 256
 	documentDepthMax = 9 // one more than a constitution's
 	documentDomain   = "bizra-federation-v1:"
@@ -92,10 +91,7 @@ type Region struct {
 	OperatorsNeeded int64
 	RecoveryKey     Key // can sign such changes alone, and nothing else; zero if there is none
 	Voters          []Voter
-	// Retired has the node keys that have lost their rights as nodes of this region, oldest first: those of removed
-	// voters and of members. It has no effect on other regions' nodes, so no region can take a voter from another.
-	Retired []Key
-	Market  *market.Rules // nil if there is no market; then a transition may not name a resource
+	Market          *market.Rules // nil if there is no market; then a transition may not name a resource
 }
 
 // Login is the key with which an operator connects to the region.
@@ -217,9 +213,6 @@ func (r *Region) Keys() []Key {
 // IsOperator reports whether the key is one of the region's operators'.
 func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, key) }
 
-// IsRetired reports whether the region has retired the node key.
-func (r *Region) IsRetired(key Key) bool { return slices.Contains(r.Retired, key) }
-
 // Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
 func (d *Document) Digest() [32]byte {
 	if d.form != nil && d.form.of == d {
@@ -319,12 +312,6 @@ func (r *Region) fields(fields *pci.Fields) {
 
 	if r.RecoveryKey != (Key{}) || fields.Has("recovery_key") {
 		fields.Hex("recovery_key", r.RecoveryKey[:])
-	}
-	if len(r.Retired) > 0 || fields.Has("retired") {
-		keyFields(fields, "retired", &r.Retired, RetiredMax)
-		if len(r.Retired) == 0 {
-			fields.Fault("retired is left out if it is empty")
-		}
 	}
 
 	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
@@ -486,9 +473,6 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 	if err := r.checkVoters(names, claim); err != nil {
 		return err
 	}
-	if err := r.checkRetired(); err != nil {
-		return err
-	}
 	return checkMarket(r.Market)
 }
 
@@ -581,25 +565,6 @@ func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
 		}
 		if err := claim(v.NodeKey, "voter "+v.Name); err != nil {
 			return err
-		}
-	}
-
-	return nil
-}
-
-func (r *Region) checkRetired() error {
-	if len(r.Retired) > RetiredMax {
-		return fmt.Errorf(
-			"%d retired keys: at most %d; to end many memberships at once, replace the operator who invited them",
-			len(r.Retired), RetiredMax)
-	}
-
-	for i, k := range r.Retired {
-		if k == (Key{}) || slices.Contains(r.Keys(), k) {
-			return fmt.Errorf("retired key %v is not the key of a node", k)
-		}
-		if slices.Contains(r.Retired[:i], k) {
-			return fmt.Errorf("key %v is retired already", k)
 		}
 	}
 

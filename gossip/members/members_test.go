@@ -3,7 +3,6 @@ package members
 import (
 	"encoding/hex"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -241,12 +240,7 @@ func TestARetiredNodeIsNotAlive(t *testing.T) {
 			t.Errorf("the summary of region b is %+v, want %+v", got, want)
 		}
 
-		next := *w.Fed.Document
-		next.Regions = slices.Clone(next.Regions)
-		next.Regions[0].Retired = []federation.Key{retired.service.node}
-		if err := watcher.Access.SetDocument(&next); err != nil {
-			t.Fatal(err)
-		}
+		watcher.Access.SetVoterChanges(map[string]p2p.VoterChanges{"a": {Retired: []peer.ID{retired.Host.ID()}}})
 		if p, r := watcher.sees(t, retired.Host.ID()), watcher.service.Regions()[0]; p.State == "alive" || r.Alive != 3 {
 			t.Errorf("a retired node is seen as %+v, and its region as %+v", p, r)
 		}

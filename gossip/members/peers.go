@@ -140,10 +140,10 @@ func (s *Service) Peers() []Peer {
 	}
 
 	addListed := func(d *digest) {
-		region, known := s.cfg.Access.Document().Region(d.Region)
+		_, known := s.cfg.Access.Document().Region(d.Region)
 		room := max(0, PeersMax-len(listedIn))
 		for _, m := range d.Members[:min(len(d.Members), room)] {
-			if known && !region.IsRetired(m.Node) { // the digest may be older than the document
+			if known { // the digest may be older than the document
 				listedIn[p2p.PeerID(m.Node)] = d.Region
 			}
 		}

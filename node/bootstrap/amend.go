@@ -16,7 +16,6 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/userfile"
 )
@@ -32,7 +31,6 @@ type Amendment struct {
 	AddOperators, RemoveOperators []string // public keys
 	OperatorsNeeded               int
 	RecoveryKey                   string
-	Retire                        []string // peer IDs, node keys, or names of bootstrap voters, which need no Region
 	Market                        *MarketChange
 	// NewKeys is a folder for new keys of the region. Files that exist there are used, such as a public key for which
 	// an SSH agent signs.
@@ -52,7 +50,7 @@ var ErrNoChange = errors.New("nothing would change")
 func Amend(was *federation.Document, a *Amendment) (*federation.Document, []KeyFile, error) {
 	next := was.Next()
 	next.Constitution = *cmp.Or(a.Constitution, &next.Constitution)
-	if err := errors.Join(a.changeOperators(next), a.changeMarket(next), a.changeAddresses(next), a.retire(next)); err != nil {
+	if err := errors.Join(a.changeOperators(next), a.changeMarket(next), a.changeAddresses(next)); err != nil {
 		return nil, nil, err
 	}
 	if name := a.RemoveRegion; name != "" {
@@ -148,32 +146,6 @@ func (a *Amendment) changeOperators(d *federation.Document) error {
 	return nil
 }
 
-func (a *Amendment) retire(d *federation.Document) error {
-	for _, text := range a.Retire {
-		r, key := founder(d, text)
-		if r == nil {
-			id, err := p2p.ParseNode(text)
-			if err == nil {
-				key, err = p2p.NodeKey(id)
-			}
-			if err != nil {
-				return usage.Errorf("--retire-node %q is not a bootstrap voter, a peer ID or a node key: "+
-					"`bizra region nodes` lists the peer IDs",
-					text)
-			}
-			if r, err = a.region(d); err != nil {
-				return err
-			}
-		}
-
-		if a.Region != "" && a.Region != r.Name {
-			return usage.Errorf("--retire-node %q is a bootstrap voter of region %s, not of %s", text, r.Name, a.Region)
-		}
-		r.Retired = append(r.Retired, key)
-	}
-	return nil
-}
-
 func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err error) {
 	if a.NewKeys == "" {
 		return nil, nil
@@ -226,18 +198,6 @@ func newRegionKey(path string) (public federation.Key, from string, err error) {
 		return key.Public(), "an existing secret key", nil
 	}
 	return key.Public(), "a public key, for which an SSH agent signs", nil
-}
-
-// founder finds a bootstrap voter by its name, key or peer ID. The region is nil if there is none.
-func founder(d *federation.Document, text string) (*federation.Region, federation.Key) {
-	for i := range d.Regions {
-		for _, v := range d.Regions[i].Voters {
-			if text == v.Name || text == v.NodeKey.String() || text == p2p.PeerID(v.NodeKey).String() {
-				return &d.Regions[i], v.NodeKey
-			}
-		}
-	}
-	return nil, federation.Key{}
 }
 
 // MarketChange changes the rules of a market, or creates one.

@@ -76,6 +76,19 @@ func (c *committed) hints(addresses func(peer.ID) []string) (hints []hint) {
 	return hints
 }
 
+// documents returns the digests of the documents that have been in force. c may be nil.
+func (c *committed) documents() (digests [][32]byte) {
+	if c == nil {
+		return nil
+	}
+	for _, change := range c.changes {
+		if len(change.Document) > 0 {
+			digests = append(digests, change.id())
+		}
+	}
+	return digests
+}
+
 // Digest returns [Pin.History] in hexadecimal digits, or "" if the region has never removed a voter.
 func (s *Source) Digest() (string, error) {
 	c, err := s.current()

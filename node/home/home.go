@@ -40,6 +40,7 @@ const (
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FilePeers        = "peers.json"         // address book
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
+	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
 	FolderFollow     = "follow"             // a member's state

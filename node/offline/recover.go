@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/closers"
+	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -364,19 +365,24 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 	}
 }
 
-// otherRegions returns the bootstrap voters of the other regions, and adds their addresses to the host.
+// otherRegions returns the voters of the other regions, and adds their addresses to the host.
 func (r *Recovery) otherRegions() map[string][]peer.ID {
-	voters := map[string][]peer.ID{}
-	learn := p2p.AddressRecorder(r.host)
-	for _, other := range r.home.Document.Regions {
-		for _, v := range other.Voters {
-			if id := p2p.PeerID(v.NodeKey); other.Name != r.home.Identity.Region && !other.IsRetired(v.NodeKey) {
-				learn(id, v.Addresses)
-				voters[other.Name] = append(voters[other.Name], id)
-			}
-		}
+	changes, err := discover.ReadChanges(r.home.Path(home.FileVoters))
+	access := p2p.NewAccess(p2p.AccessConfig{Region: r.home.Identity.Region})
+	if err := errors.Join(err, access.SetDocument(r.home.Document)); err != nil {
+		r.log.Warn("only the bootstrap voters of other regions are asked", "error", err)
+	} else {
+		access.SetVoterChanges(changes)
 	}
 
+	voters := map[string][]peer.ID{}
+	learn := p2p.AddressRecorder(r.host)
+	for _, region := range access.ForeignRegions() {
+		voters[region] = access.ForeignVoters(region)
+		for _, id := range voters[region] {
+			learn(id, access.Listed(id))
+		}
+	}
 	return voters
 }
 

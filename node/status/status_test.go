@@ -76,6 +76,7 @@ func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 		Failure: func() error { return nil },
 		Member:  new(member.Member),
 		Roster: &voters.Roster{
+			Changes:  func() p2p.VoterChanges { return p2p.VoterChanges{} },
 			Document: func() *federation.Document { return fed.Document },
 			Raft:     func() *region.Region { return nil },
 		},

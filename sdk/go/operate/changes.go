@@ -79,8 +79,6 @@ func partChanges(was, next *federation.Region) (changes []string) {
 	removed := keysBeside(was.Operators, next.Operators)
 	add(added != "", "adds operators %s", added)
 	add(removed != "", "removes operators %s", removed)
-	retired := keysBeside(next.Retired, was.Retired)
-	add(retired != "", "retires nodes %s", retired)
 	needed := max(next.OperatorsNeeded, 1)
 	add(needed != max(was.OperatorsNeeded, 1), "needs %d operators for a change", needed)
 	add(next.RecoveryKey != was.RecoveryKey, "has the recovery key %.16s…", next.RecoveryKey)

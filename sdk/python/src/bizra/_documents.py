@@ -30,14 +30,13 @@ class Document:
     def _check_region(self, r: Object) -> list[str]:
         """Checks a region, and returns its keys without those of the voters."""
         keys = [r[role] for role in ("log_key", "cosign_key", "recovery_key") if role in r] + r["operators"]
-        former, retired = r.get("former_log_keys", []), r.get("retired", [])
+        former = r.get("former_log_keys", [])
         versions = [r.get("generation", 1) - 1, *(key["until"] for key in former), self.version]
         need(versions == sorted(set(versions)), "the generation or a former key of a region has the wrong version")
         need("generation" in r or "keeps" not in r, "a region keeps entries, but has no generation")
         need(r["operators"] == sorted(r["operators"]), "the operators are not sorted")
         need(r.get("operators_needed", 1) <= len(r["operators"]), "a region needs more operators than it has")
         need(len(r["voters"]) in (1, 3, 5), "a region must have 1, 3 or 5 bootstrap voters")
-        need(len(set(retired) - set(keys)) == len(retired), "a key is retired twice, or is not the key of a node")
         logins = r.get("logins", [])
         need(len({login["operator"] for login in logins}) == len(logins), "an operator has two logins")
         return [*keys, *(key["key"] for key in former + logins)]
@@ -124,7 +123,6 @@ def _changes(was: Document, new: Document, name: str) -> bool:
 def _check_continues(old: Object, r: Object, keeps_supply: bool) -> None:
     before, after = ([(voter["name"], voter["key"]) for voter in region["voters"]] for region in (old, r))
     need(before == after, "the bootstrap voters of a region change")
-    need(r.get("retired", [])[: len(old.get("retired", []))] == old.get("retired", []), "a retired key returns")
     _check_market(old, r, keeps_supply)
 
 

@@ -16,7 +16,7 @@ const address = where(text(256), "a multiaddr that a node can dial", (a) => {
 });
 const offer = object({ capacity: int(1n, 2n ** 40n), price_micro: where(whole, "from 0 to 2^42", (n) => n >= 0n && n <= 2n ** 42n) });
 const region = object({
-  name, log_key: key, cosign_key: key, recovery_key: optional(key), retired: optional(list(key, 1024, 1)), generation: optional(int(2n)),
+  name, log_key: key, cosign_key: key, recovery_key: optional(key), generation: optional(int(2n)),
   keeps: optional(object({ entries: int(1n), root: key })), former_log_keys: optional(list(object({ key, until: int() }), 64, 1)),
   operators: where(list(key, 16, 1), "sorted", ascending), operators_needed: optional(int(2n)),
   logins: optional(where(list(object({ key, operator: key }), 16, 1), "one for each operator", (logins) => distinct([noKey, ...logins.map((l) => l.operator)]))),
@@ -46,7 +46,6 @@ export function readDocument(input: string | Uint8Array) {
     const changes = [(r.generation ?? 1n) - 1n, ...(r.former_log_keys ?? []).map((k) => k.until), d.version];
     need(changes.every((v, i) => i === 0 || changes[i - 1] < v) && (r.generation || !r.keeps), `region ${r.name}: generation, keeps and former_log_keys do not fit the version`);
     need((r.operators_needed ?? 1n) <= r.operators.length, `region ${r.name} needs more operators than it has`);
-    need(distinct([noKey, ...keysOf(r), ...r.retired ?? []]), `region ${r.name}: a retired key is repeated or is not the key of a node`);
   }
   return { ...d, digest: digestOf("bizra-federation-v1:" + canonical(given)) };
 }
@@ -64,7 +63,6 @@ function checkRegion(was: Document, r: Region, version: bigint): boolean {
   const fixed = (r: Region) => [r.generation, r.keeps, r.voters.map((v) => [v.name, v.key])];
   rule(same(fixed(r), fixed(old)), "must keep generation, keeps and its bootstrap voters");
   rule(same(r.former_log_keys ?? [], [...old.former_log_keys ?? [], ...newKeys[0] ? [{ key: old.log_key, until: was.version }] : []]), "must list its former log keys");
-  rule((old.retired ?? []).every((key, i) => r.retired?.[i] === key), "must keep its retired keys");
   return newKeys[0];
 }
 
