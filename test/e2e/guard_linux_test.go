@@ -206,7 +206,6 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 // who approves.
 type container struct {
 	voter       *Node
-	tokens      string // file
 	app, person *user
 	command     []string // starts the guard
 	approverKey string
