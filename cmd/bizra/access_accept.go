@@ -230,7 +230,8 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, g *wire.Grant) er
 		remark(cmd, "%s yes", question)
 	}
 
-	agreed, err := agree(cmd, opts.yes, question, usagef("%s Compare the fingerprint, and confirm with --yes", question))
+	unattended := usagef("%s Compare the fingerprint, and confirm with --yes", question)
+	agreed, err := agree(cmd, opts.yes, question, unattended)
 	if err == nil && !agreed {
 		return fmt.Errorf("%s is not accepted: `bizra access revoke %[1]s` ends its request", g.Name)
 	}
@@ -297,7 +298,9 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 		return err
 	}
 
-	voters := slices.DeleteFunc(status.Voters, func(v client.VoterStatus) bool { return v.Suffrage != client.RoleVoter })
+	voters := slices.DeleteFunc(status.Voters, func(v client.VoterStatus) bool {
+		return v.Suffrage != client.RoleVoter
+	})
 	return show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
 		for _, p := range promotions {
 			fmt.Fprintf(w, "%s votes as %s.\n", p.Newcomer, p.Voter)

@@ -61,7 +61,7 @@ changes nothing. The exit code is 1 for any fault.`,
 	opts.addNodeFlag(cmd)
 	addBackupFlag(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
-	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress of the audit; the next audit continues there")
+	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress; the next audit continues there")
 	opts.addTokenFlag(cmd)
 	opts.disk.addFlags(cmd)
 	return cmd

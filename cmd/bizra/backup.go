@@ -42,8 +42,8 @@ func newBackupCommand() *cobra.Command {
 documents and the texts beside proofs. It checks everything against the newest certificate before it writes it. Run it
 again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
-Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and "bizra ledger restore"
-makes a node from it.
+Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and
+"bizra ledger restore" makes a node from it.
 
 Reading entries needs a login or a token with the role reader.
 

@@ -44,7 +44,7 @@ func newChildAddCommand() *cobra.Command {
 anchor under the child's name, so compare its digest with the child's operators first: "bizra federation show
 DOCUMENT" prints it.
 
-The child sends its later documents by itself. A region never uses a name twice, not even after "bizra federation child remove".`,
+The child sends its later documents by itself. A region never uses a name twice, not even after a removal.`,
 		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
       --node https://eu1.example.org:8420
   bizra federation child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,

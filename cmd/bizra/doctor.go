@@ -44,8 +44,8 @@ because a server on this machine replaces the model. Your other hooks run too. I
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
 switch it on.
 
-With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If the
-node is running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE,
+With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If
+the node is running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE,
 it checks a node elsewhere.
 
 The exit code is 1 if something does not work, and 0 if there are only warnings and hints.`,

@@ -150,7 +150,7 @@ func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query 
 	if _, local := from.(*calllog.Log); local && query.Agent != "" {
 		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
-			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list --calls`",
+			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list`",
 				query.Agent, agentcli.Names())
 		}
 		return query, err

@@ -88,7 +88,7 @@ func (opts *mcpOptions) run(cmd *cobra.Command, args []string) (err error) {
 	return errors.Join(err, closeErr)
 }
 
-// prepareMCP makes --data-dir, if given, the home of this process. It returns the folder in which the client started it.
+// prepareMCP makes --data-dir, if given, the home of this process. It returns the folder where the client started it.
 func prepareMCP(home string) (folder string, err error) {
 	folder, err = os.Getwd()
 	if err != nil || home == "" {

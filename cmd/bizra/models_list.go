@@ -237,7 +237,7 @@ func newModelsWhyCommand() *cobra.Command {
 		Use:   "explain [ID|MODEL]",
 		Short: "Say why a request went to its backend, or where a model's name would go",
 		Args:  takesAtMost("an id or a model"),
-		Long: `explain explains the newest request to a model, or the one with the ID from "bizra log" or from the header
+		Long: `explain traces the newest request to a model, or the one with the ID from "bizra log" or from the header
 Bizra-Proof. With the name of a model or an alias, it lists the backends in the order in which the gateway would try
 them. The rules may still deny each of them.`,
 		Example: "  bizra models explain\n  bizra models explain m3xk7q2a\n  bizra models explain fast",

@@ -38,7 +38,8 @@ func (opts *operatorOptions) addChangeFlags(cmd *cobra.Command) {
 func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
 		if a.TakesAway() && !asJSON(cmd) {
-			note(cmd, "Run `bizra ledger backup` as soon as this is in force: a restore from an earlier backup would undo it.")
+			note(cmd, "Run `bizra ledger backup` as soon as this is in force: "+
+				"a restore from an earlier backup would undo it.")
 		}
 	}
 	o = &operate.Operator{Client: region, Note: noter(cmd), Accepted: adviseBackup}

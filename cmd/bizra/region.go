@@ -155,7 +155,8 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if status.Region != voter.Identity.Region {
-		return usagef("--node is a node of region %s, and --data-dir of region %s", status.Region, voter.Identity.Region)
+		return usagef("--node is a node of region %s, and --data-dir of region %s",
+			status.Region, voter.Identity.Region)
 	}
 
 	keeps, err := offline.KeptEntries(status)

@@ -136,13 +136,13 @@ func traceOf(cmd *cobra.Command, region *client.Client, session string) *client.
 	return &client.Trace{}
 }
 
-func printSession(w io.Writer, s *shownSession) {
-	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n", s.ID, s.Region, s.Opened, s.Opener)
-	if len(s.Agents) > 0 {
-		fmt.Fprintf(w, "also changed by %s\n", strings.Join(s.Agents, ", "))
+func printSession(w io.Writer, session *shownSession) {
+	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n", session.ID, session.Region, session.Opened, session.Opener)
+	if len(session.Agents) > 0 {
+		fmt.Fprintf(w, "also changed by %s\n", strings.Join(session.Agents, ", "))
 	}
 
-	for _, t := range s.Tips {
+	for _, t := range session.Tips {
 		fmt.Fprintf(w, "tip  %s  %s, entry %d\n", t.Head, t.State, t.Index)
 		if b := t.Budget; b != nil {
 			fmt.Fprintf(w, "     budget %s (task %s): %d tokens and %d ms left\n",
@@ -150,19 +150,19 @@ func printSession(w io.Writer, s *shownSession) {
 		}
 	}
 
-	if u := s.NTU; u != nil {
+	if u := session.NTU; u != nil {
 		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n",
-			u.Belief, u.Entropy, u.Potential, s.Failed)
+			u.Belief, u.Entropy, u.Potential, session.Failed)
 	}
-	if s.SNR != nil {
-		fmt.Fprintln(w, describe.SessionSNR(s.trace))
+	if session.SNR != nil {
+		fmt.Fprintln(w, describe.SessionSNR(session.trace))
 	}
-	if len(s.Tips) == 0 {
-		fmt.Fprintf(w, "ended: the last step is %s, %s\n", s.Last.Head, s.Last.State)
+	if len(session.Tips) == 0 {
+		fmt.Fprintf(w, "ended: the last step is %s, %s\n", session.Last.Head, session.Last.State)
 	}
 
-	fmt.Fprintf(w, "%s:\n", format.Count(s.Nodes, "step", "steps"))
-	printSteps(w, s.Steps)
+	fmt.Fprintf(w, "%s:\n", format.Count(session.Nodes, "step", "steps"))
+	printSteps(w, session.Steps)
 }
 
 type sessionListOptions struct {

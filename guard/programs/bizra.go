@@ -90,7 +90,7 @@ func isRenamedBizra(sh *shell.Shell, program string, args []string) bool {
 	return changesHook || (words[0] == "constitution" && words[1] == "apply")
 }
 
-// bizraCommand returns the command and its sub-commands among the arguments. Like bizra, it skips empty words, and takes
+// bizraCommand returns the command and sub-commands among the arguments. Like bizra, it skips empty words, and takes
 // the word after an unknown option as the option's value.
 func bizraCommand(args []string) (words [3]string) {
 	n := 0

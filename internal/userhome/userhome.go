@@ -25,7 +25,7 @@ func Dir() (string, error) {
 	return filepath.Join(home, ".bizra"), nil
 }
 
-// ForHook returns the home for a hook without the option --data-dir. If an agent CLI runs the hook and ~/.bizra has signed
+// ForHook returns the home for a hook without --data-dir. If an agent CLI runs the hook and ~/.bizra has signed
 // settings, it ignores $BIZRA_HOME. Otherwise a variable in the settings of a project could replace them.
 func ForHook(cli string) (string, error) {
 	if user, err := os.UserHomeDir(); err == nil && cli != "" && os.Getenv(Env) != "" {

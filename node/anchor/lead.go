@@ -161,8 +161,8 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 // checkLast returns an error unless the ledger continues the parent's last anchor. The parent would refuse every anchor
 // otherwise.
 func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
-	const anew = "an operator of the parent must register this federation under a new name with `bizra federation child add`; " +
-		"then set --parent-name"
+	const anew = "an operator of the parent must register this federation under a new name " +
+		"with `bizra federation child add`; then set --parent-name"
 	switch {
 	case last.Origin != origin:
 		return fmt.Errorf("%w: the parent anchors %.140q, and this region has begun the new generation %s: %s",

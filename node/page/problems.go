@@ -225,7 +225,8 @@ func (s *regionView) voterProblems() (list []Problem) {
 	// A laptop and `bizra dev` listen only on loopback, where more voters would fail together.
 	if voters > 0 && voters < votersAdvised && !p2p.OnLoopback(s.Addresses) {
 		list = append(list, Problem{
-			thisWeek, "Region " + s.Region + " has only " + format.Count(voters, "voter", "voters") + ", so none may fail",
+			thisWeek,
+			"Region " + s.Region + " has only " + format.Count(voters, "voter", "voters") + ", so none may fail",
 			"If a voter stops, the region records nothing.",
 			fmt.Sprintf("Run `bizra invite voter --uses %d`.", votersAdvised-voters),
 		})

@@ -55,8 +55,8 @@ func (l *Log) MarkChanged(ctx context.Context, calls []client.Call) {
 	}
 }
 
-// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports: `bizra ledger audit`
-// checks the ledger itself.
+// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports:
+// `bizra ledger audit` checks the ledger itself.
 func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[govern.Entry, error] {
 	return func(yield func(govern.Entry, error) bool) {
 		s, err := c.Status(ctx)

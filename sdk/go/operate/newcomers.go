@@ -120,7 +120,8 @@ func FindOperator(grants []wire.Grant, name string) (federation.Key, error) {
 
 		// The operator of a login that was never accepted is its inviter.
 		own := g.Keys[string(grant.OperatorKey)]
-		isLogin := g.Role == string(grant.Operator) && g.Kind == string(grant.KindKey) && (own == "" || own == g.Operator)
+		isAccepted := own == "" || own == g.Operator
+		isLogin := g.Role == string(grant.Operator) && g.Kind == string(grant.KindKey) && isAccepted
 		matches := (isLogin && g.Name == name) || (digits != "" && strings.HasPrefix(g.Operator, digits))
 		if matches && !slices.Contains(found, g.Operator) {
 			found = append(found, g.Operator)
@@ -128,7 +129,8 @@ func FindOperator(grants []wire.Grant, name string) (federation.Key, error) {
 	}
 
 	if len(found) != 1 {
-		return federation.Key{}, usage.Errorf("%q names %d operators, not one: `bizra access list --json` shows their keys",
+		return federation.Key{}, usage.Errorf(
+			"%q names %d operators, not one: `bizra access list --json` shows their keys",
 			name, len(found))
 	}
 	return federation.ParseKey(found[0])

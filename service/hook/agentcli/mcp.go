@@ -127,7 +127,8 @@ func (c *MCPClient) readServers(program, home string) error {
 			c.Left = append(c.Left, name+" (move the arguments from its command to args)")
 		default:
 			c.Unwrapped = append(c.Unwrapped, name)
-			c.planWrap(command, args, program, `"mcp", "--name", `+encode(name)+`, "--data-dir", `+encode(home)+`, "--", `)
+			c.planWrap(command, args, program,
+				`"mcp", "--name", `+encode(name)+`, "--data-dir", `+encode(home)+`, "--", `)
 		}
 	}
 
