@@ -36,7 +36,7 @@ type agentRegisterOptions struct {
 func newAgentRegisterCommand() *cobra.Command {
 	opts := &agentRegisterOptions{}
 	cmd := &cobra.Command{
-		Use:   "register --agent ID=KEY --owner OWNER --operator-key FILE",
+		Use:   "register --agent ID=KEY --owner OWNER",
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  takes(),
 		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
@@ -146,7 +146,7 @@ type agentRevokeOptions struct {
 func newAgentRevokeCommand() *cobra.Command {
 	opts := &agentRevokeOptions{}
 	cmd := &cobra.Command{
-		Use:     "revoke AGENT --operator-key FILE",
+		Use:     "revoke AGENT",
 		Short:   "Revoke an agent, so that the region denies its proofs",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
@@ -187,7 +187,6 @@ each agent instead, those with most calls first.`,
 	cmd.Flags().StringVar(&opts.after, "after", "", "start after this agent_id")
 	cmd.Flags().BoolVar(&opts.calls, "calls", false, "count the calls of each agent")
 	opts.addCallFilters(cmd)
-	opts.addTokenFlag(cmd)
 	return cmd
 }
 

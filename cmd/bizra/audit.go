@@ -1,16 +1,13 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -40,8 +37,8 @@ attested tree and that its proof is signed, and executes the entry again. At eac
 the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
 it also counts the texts that are present, damaged and missing.
 
-Name the federation document that you trust with --federation. Without it, audit believes the document that the node
-sends.
+Name the federation document that you trust with --federation. The default is that of your login. With neither, audit
+believes the document that the node sends.
 
 To read entries from a node, you need a login or a token with the role reader. With --progress-dir, the
 next audit continues where this one ended, even after an interruption.
@@ -62,7 +59,6 @@ changes nothing. The exit code is 1 for any fault.`,
 	addBackupFlag(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that you trust (file)")
 	cmd.Flags().StringVar(&opts.dir, "progress-dir", "", "folder for the progress; the next audit continues there")
-	opts.addTokenFlag(cmd)
 	opts.disk.addFlags(cmd)
 	return cmd
 }
@@ -90,7 +86,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 
 	cfg := audit.Config{Token: opts.token}
-	if cfg.Document, err = trustedDocument(opts.federation); err != nil {
+	if cfg.Document, err = pinnedDocument(cmd, opts.federation); err != nil {
 		return err
 	}
 
@@ -115,23 +111,10 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 // dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which
 // suggests a wrong address.
 func (opts *auditOptions) dialAudited(cmd *cobra.Command) (*client.Client, error) {
-	urls, err := opts.targets()
+	opts.stale = true
+	first, err := opts.dial(cmd, max(readRetriesMax, len(opts.namedNodes())))
 	if err != nil {
 		return nil, err
-	}
-
-	cfg := client.Config{
-		URLs:       urls,
-		RetriesMax: max(readRetriesMax, len(urls)),
-		Stale:      true,
-		UserAgent:  userAgent(),
-		Token:      cmp.Or(opts.token, os.Getenv(tokenVariable)),
-		OnPause:    sayOnce(cmd),
-	}
-
-	first, err := client.New(cfg)
-	if err != nil {
-		return nil, usage.Mark(err)
 	}
 	defer first.Close()
 
@@ -139,8 +122,7 @@ func (opts *auditOptions) dialAudited(cmd *cobra.Command) (*client.Client, error
 		return nil, err
 	}
 
-	cfg.RetriesMax = auditRetriesMax
-	return client.New(cfg)
+	return opts.dial(cmd, auditRetriesMax)
 }
 
 // showAudit prints the result. If the audit could not finish, it only returns an error.

@@ -56,7 +56,6 @@ pass by itself.`,
 	}
 
 	opts.addReadFlags(cmd)
-	opts.addTokenFlag(cmd)
 	neededFlag(cmd, &opts.out, "out", "directory of the backup; for the first one, it must be empty or missing",
 		"name the directory of the backup")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -75,7 +74,7 @@ func (opts *backupOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		Config: backup.Config{Dir: backup.Dir(opts.out), Token: opts.token, All: opts.all},
 		Note:   noter(cmd),
 	}
-	if job.Document, err = trustedDocument(opts.federation); err != nil {
+	if job.Document, err = pinnedDocument(cmd, opts.federation); err != nil {
 		return err
 	}
 
@@ -174,7 +173,7 @@ type restored struct {
 func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	from := backup.Dir(args[0])
 
-	doc, err := trustedDocument(opts.federation)
+	doc, err := pinnedDocument(cmd, opts.federation)
 	if err != nil {
 		return err
 	}
@@ -243,13 +242,12 @@ func voterAddress(d *federation.Document, region string) string {
 
 // makeHomeFor invites a new member to the region of a backup, and creates its home.
 func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
-	operator, err := openKey("operator-key", opts.operatorKey,
-		"name the key file of an operator of the region, who invites the new node")
+	operator, err := openOperatorKey(cmd, opts.operatorKey)
 	if err != nil {
 		return err
 	}
 
-	doc, err := trustedDocument(opts.federation)
+	doc, err := pinnedDocument(cmd, opts.federation)
 	if doc == nil && err == nil {
 		note(cmd,
 			"without --federation, restore trusts the document in the backup, so it would not notice a forged backup")

@@ -81,7 +81,6 @@ newer certificate.`,
 	cmd.Flags().BoolVar(&opts.texts, "texts", false, "add the texts of the proof")
 	cmd.Flags().StringVar(&opts.key, "key", "",
 		"key file of the agent that signed the entry (default: the keys of this machine's agents)")
-	opts.addTokenFlag(cmd)
 	cmd.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
 	cmd.Flags().BoolVar(&opts.root, "root", false,
 		"wait until the entry has reached the root of the tree, and add the anchors")
@@ -156,6 +155,10 @@ func (opts *bundleOptions) adviseCheck(cmd *cobra.Command, b *certificate.Bundle
 
 // checkCommands returns the commands that check a saved bundle against the federation document of its source.
 func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
+	if opts.usesLogin() {
+		return []string{"bizra verify " + format.Shell(path) + opts.nodeOption()}, ""
+	}
+
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
 	if opts.backup != "" {
 		doc, _ = backup.Dir(opts.backup).Document(cmd.Context())

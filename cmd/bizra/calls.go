@@ -23,7 +23,7 @@ type calls interface {
 
 // openCalls connects to the node that the user named. Without one, it returns the calls of this machine.
 func (opts *clientOptions) openCalls(cmd *cobra.Command) (calls, error) {
-	if len(opts.namedNodes()) == 0 {
+	if !opts.wantsRegion() {
 		return openLocalCalls()
 	}
 	region, err := opts.dial(cmd, readRetriesMax)
@@ -46,17 +46,9 @@ func (opts *clientOptions) withCalls(
 	}
 }
 
-// addCallSource adds the flags of a command that reads calls.
-func (opts *clientOptions) addCallSource(cmd *cobra.Command) {
-	opts.addNodeFlag(cmd)
-	cmd.Flags().Lookup("node").Usage = "URL of a node whose region's calls you want, or of several, " +
-		"separated by commas (default: $BIZRA_NODE, else the calls of this machine)"
-	opts.addTokenFlag(cmd)
-}
-
 // regionOf returns a client for the region that has the proofs of the calls. It does not retry.
 func (opts *clientOptions) regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
-	if l, ok := from.(*calllog.Log); ok && len(opts.namedNodes()) == 0 {
+	if l, ok := from.(*calllog.Log); ok && !opts.wantsRegion() {
 		return l.Governor.Connect(client.Config{
 			RetriesMax:     noRetries,
 			AttemptTimeout: reachTimeout,

@@ -37,7 +37,7 @@ type childAddOptions struct {
 func newChildAddCommand() *cobra.Command {
 	opts := &childAddOptions{}
 	cmd := &cobra.Command{
-		Use:   "add DOCUMENT --operator-key FILE",
+		Use:   "add DOCUMENT",
 		Short: "Register a federation as a child",
 		Args:  takes("the child's federation document"),
 		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can
@@ -108,7 +108,7 @@ type childRemoveOptions struct {
 func newChildRemoveCommand() *cobra.Command {
 	opts := &childRemoveOptions{}
 	cmd := &cobra.Command{
-		Use:   "remove NAME --operator-key FILE",
+		Use:   "remove NAME",
 		Short: "Deny the anchors of a child, for good",
 		Args:  takes("the name of a child"),
 		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its

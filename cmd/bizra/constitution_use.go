@@ -57,8 +57,8 @@ func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error
 		return err
 	}
 
-	// Without --operator-key, the user signs with the key that approves calls.
-	own := opts.operatorKey == "" && home != nil
+	// Without --operator-key or a login, the user signs with the key that approves calls.
+	own := opts.operatorKey == "" && home != nil && opts.contextName() == ""
 	if own {
 		opts.operatorKey = home.ApproverPath()
 	}
@@ -94,7 +94,7 @@ func (opts *constitutionUseOptions) run(cmd *cobra.Command, args []string) error
 	}
 
 	key, err := opts.propose(cmd, region, was, next)
-	if err != nil || home == nil {
+	if err != nil || home == nil || opts.usesLogin() {
 		return err
 	}
 

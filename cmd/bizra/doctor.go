@@ -45,7 +45,7 @@ its settings instead, which proves less. It also reads whether the CLI's own san
 switch it on.
 
 With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If
-the node is running, it also checks clocks, versions, and whether the voters reach each other. With --node or $BIZRA_NODE,
+the node is running, it also checks clocks, versions, and whether the voters reach each other. With a login or --node,
 it checks a node elsewhere.
 
 The exit code is 1 if something does not work, and 0 if there are only warnings and hints.`,
@@ -66,8 +66,8 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
 func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	named := isGiven(cmd, "config") || isGiven(cmd, "data-dir") || opts.node != nil
 	namesAgents := len(folders) > 0 || isGiven(cmd, "cli")
-	// $BIZRA_NODE counts only if the command line does not ask about agent CLIs.
-	implied := len(opts.namedNodes()) > 0 && !namesAgents
+	// A login and $BIZRA_NODE count only if the command line does not ask about agent CLIs.
+	implied := opts.wantsRegion() && !namesAgents
 
 	check := opts.checkFolders
 	if named || implied {

@@ -224,7 +224,7 @@ type federationApproveOptions struct {
 func newFederationApproveCommand() *cobra.Command {
 	opts := &federationApproveOptions{}
 	cmd := &cobra.Command{
-		Use:   "approve DIGEST --operator-key FILE",
+		Use:   "approve DIGEST",
 		Short: "Approve a federation document that another region proposed",
 		Args:  takes("the digest of a document"),
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.

@@ -34,7 +34,7 @@ type federationInviteOptions struct {
 func newFederationInviteCommand() *cobra.Command {
 	opts := &federationInviteOptions{}
 	cmd := &cobra.Command{
-		Use:   "invite --operator-key FILE",
+		Use:   "invite",
 		Short: "Invite a node to a region as a member",
 		Args:  takes(),
 		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of

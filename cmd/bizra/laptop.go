@@ -19,7 +19,7 @@ import (
 // wantsLaptop returns the user's home, and whether a command is about this machine and not about a given node.
 func (opts *clientOptions) wantsLaptop() (userdir.Dir, bool) {
 	home, err := userdir.Find()
-	return home, err == nil && len(opts.namedNodes()) == 0
+	return home, err == nil && !opts.wantsRegion()
 }
 
 func runLaptopStatus(cmd *cobra.Command, home userdir.Dir) error {

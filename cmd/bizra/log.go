@@ -38,7 +38,7 @@ func newLogCommand() *cobra.Command {
 	opts := &logOptions{}
 	cmd := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with
-secrets masked. With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects
+secrets masked. With a login or --node it shows the calls of all agents of a region. The region knows the effects
 that an agent claims, not the text.
 
   allowed     no rule was against it            denied       by the rule, so it did not run
@@ -62,7 +62,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
   bizra log show 1      # the newest`,
 		newLogShowCommand())
 	cmd.RunE = opts.withCalls(opts.run)
-	opts.addCallSource(cmd)
+	opts.addNodeFlag(cmd)
 	opts.addCallFilters(cmd)
 	f := cmd.Flags()
 	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied or wait for a person")
@@ -180,8 +180,9 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 		return f, usagef("--grep: %v", err)
 	}
 	if opts.folder != "" {
-		if len(opts.namedNodes()) > 0 {
-			return f, usagef("--folder: a region does not know folders: leave out --node, and unset BIZRA_NODE")
+		if opts.wantsRegion() {
+			return f, usagef("--folder: a region does not know folders: leave out --node, and unset BIZRA_NODE; " +
+				"after a login, add --context none")
 		}
 		f.Folder, err = filepath.Abs(opts.folder)
 	}
@@ -192,7 +193,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 func noteNoCalls(cmd *cobra.Command) {
 	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		isFilter := f.Name != "node" && f.Name != "token" && f.Name != "limit" && f.Name != "calls"
+		isFilter := !slices.Contains([]string{nodeFlag, tokenFlag, contextFlag, "limit", "calls"}, f.Name)
 		if isFilter {
 			text = "No calls match."
 		}
@@ -200,15 +201,21 @@ func noteNoCalls(cmd *cobra.Command) {
 	note(cmd, "%s", text)
 }
 
-// noteSource says that the answer comes from $BIZRA_NODE, if this machine also has a record of its own.
+// noteSource says that the answer comes from a login or $BIZRA_NODE, if this machine also has a record of its own.
 func (opts *clientOptions) noteSource(cmd *cobra.Command) {
-	nodes := opts.namedNodes()
-	if len(nodes) == 0 || opts.node != nil || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
+	if !opts.wantsRegion() || opts.nodeOption() != "" || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
 		return
 	}
-	if _, err := userdir.OpenGovernor(); err == nil {
+	if _, err := userdir.OpenGovernor(); err != nil {
+		return
+	}
+
+	if nodes := opts.namedNodes(); len(nodes) > 0 {
 		note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.",
 			nodes[0])
+	} else {
+		note(cmd, "This is the region of your login %s. For this machine's agents, add `--context none`.",
+			opts.contextName())
 	}
 }
 

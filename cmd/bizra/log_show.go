@@ -35,7 +35,7 @@ func newLogShowCommand() *cobra.Command {
 		Short: "Show everything about one call",
 		Args:  takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the
-ledger, which regions have attested it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the
+ledger, which regions have attested it, and how to verify that. With a login or --node, N is the index of the
 call's entry.
 
 The ledger has only digests of what agents said. --texts prints the texts that the region keeps beside it, with their
@@ -57,7 +57,7 @@ anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be
 		},
 	}
 
-	opts.addCallSource(cmd)
+	opts.addNodeFlag(cmd)
 	cmd.Flags().BoolVar(&opts.texts, "texts", false, "print the texts that the region keeps for it")
 	cmd.Flags().StringVar(&opts.match, "match", "", "check that this `file` is a recorded text; - is standard input")
 	cmd.MarkFlagsMutuallyExclusive("texts", "match")
@@ -135,9 +135,9 @@ func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, er
 		return nil, err
 	}
 
-	// $BIZRA_NODE may name another ledger than the call's, so the rest of the command uses this machine's nodes.
-	namedByVariable := opts.node == nil && len(opts.namedNodes()) > 0
-	if namedByVariable {
+	// A login or $BIZRA_NODE may name another ledger than the call's, so the command goes on with this machine's nodes.
+	isImplied := opts.node == nil && opts.wantsRegion()
+	if isImplied {
 		opts.node = append([]string{}, local.Governor.Config.Nodes...)
 	}
 	return local, nil
@@ -154,12 +154,13 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) err
 	s := &shownCall{
 		Details: calllog.Details{Call: &one[0], AttestedBy: []string{}},
 		node:    opts.nodeOption(),
+		pinned:  opts.usesLogin(),
 		width:   terminalWidth(cmd.OutOrStdout()),
 	}
 	if l, ok := from.(*calllog.Log); ok {
 		// The suggested commands need --node if they would otherwise not reach the ledger of this machine's calls.
 		usual, err := opts.targets()
-		usesDefault := err == nil && len(opts.namedNodes()) == 0
+		usesDefault := err == nil && !opts.wantsRegion()
 		if usesDefault && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
 			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
 		}
@@ -178,8 +179,9 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) err
 // shownCall is the output of `bizra log show`.
 type shownCall struct {
 	calllog.Details
-	width int    // of the terminal; 0 if there is none
-	node  string // the option --node for the suggested commands, or ""
+	width  int    // of the terminal; 0 if there is none
+	node   string // the option --node for the suggested commands, or ""
+	pinned bool   // a login has the document for `bizra verify`
 }
 
 // times returns when the call ran, and when it was recorded.
@@ -364,6 +366,10 @@ func (s *shownCall) writeProof(line lineFunc) {
 
 	line("verify", "bizra bundle %s%s --wait --out call.json", cmp.Or(s.AnswerDigest, s.Digest), s.node)
 	commands, warning := verifyCommands("call.json", s.Document, s.node)
+	if s.pinned {
+		commands = []string{"bizra verify call.json" + s.node}
+		warning = ""
+	}
 	for _, command := range commands {
 		line(" ", "%s", command)
 	}

@@ -63,13 +63,16 @@ func (opts *signerOptions) trade(
 ) error {
 	signer, err := opts.signer()
 	if err == nil && signer.Key == nil {
-		err = need("key", opts.key, "name the key file of an agent of the owner, such as builder.key")
+		err = opts.needKey("name the key file of an agent of the owner, such as builder.key")
 	}
 	if err != nil {
 		return err
 	}
 
-	signer = identified(cmd.Context(), region, signer)
+	if signer, err = completed(cmd, region, signer); err != nil {
+		return err
+	}
+
 	r, err := a.Submit(cmd.Context(), region, signer)
 	if err != nil {
 		return err
@@ -123,7 +126,7 @@ type marketReassessOptions struct {
 func newMarketReassessCommand() *cobra.Command {
 	opts := &marketReassessOptions{}
 	cmd := opts.onLicense(&cobra.Command{
-		Use:   "reprice LICENSE --key FILE",
+		Use:   "reprice LICENSE",
 		Short: "Declare a new price for a license, or renew it at the old one",
 		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # the same price for " +
 			"another day\n  bizra market reprice 7 --price 25 --key builder.key --agent-id builder",
@@ -153,7 +156,7 @@ type marketBuyOptions struct {
 func newMarketBuyCommand() *cobra.Command {
 	opts := &marketBuyOptions{}
 	cmd := opts.onLicense(&cobra.Command{
-		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS --key FILE",
+		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
 		Short: "Buy free units, or a license from its holder, who cannot refuse",
 		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
 			"  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
@@ -192,7 +195,7 @@ func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, num
 func newMarketReleaseCommand() *cobra.Command {
 	opts := &signerOptions{}
 	return opts.onLicense(&cobra.Command{
-		Use:     "release LICENSE --key FILE",
+		Use:     "release LICENSE",
 		Short:   "Give a license back, without payment",
 		Example: "  bizra market release 7 --key builder.key --agent-id builder",
 	},
@@ -211,7 +214,7 @@ type marketPayOptions struct {
 func newMarketPayCommand() *cobra.Command {
 	opts := &marketPayOptions{}
 	cmd := &cobra.Command{
-		Use:   "pay OWNER CREDITS (--key FILE | --operator-key FILE)",
+		Use:   "pay OWNER CREDITS",
 		Short: "Pay credits to an owner; operators pay from the treasury",
 		Args:  takes("an owner", "credits"),
 		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n" +
@@ -221,7 +224,7 @@ func newMarketPayCommand() *cobra.Command {
 
 	opts.addTradeFlags(cmd)
 
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
 	return cmd
 }
 
@@ -233,6 +236,10 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 
 	byOperator := opts.operatorKey != ""
 	byAgent := opts.key != ""
+	if mine, _ := loginOf(cmd); mine != nil && !byOperator && !byAgent { // dial has opened it
+		byOperator = mine.IsOperator()
+		byAgent = !byOperator
+	}
 	if byOperator == byAgent {
 		return usagef(
 			"give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")

@@ -59,13 +59,12 @@ func newMemorySearchCommand() *cobra.Command {
 		Short: "Search the memories, or list the newest",
 		Args:  cobra.ArbitraryArgs,
 		Long: `search finds memories of this project, your own and those of teams, the best first. Without
-words, it lists the newest. With --node or $BIZRA_NODE, it searches all that your token may read there.`,
+words, it lists the newest. With a login or --node, it searches all that your token may read there.`,
 		Example: "  bizra memory search testing with postgres",
 		RunE:    opts.run,
 	}
 
 	opts.addNodeFlag(cmd)
-	opts.addTokenFlag(cmd)
 	cmd.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
 	restrict(cmd, "limit", &opts.limit, "it must be at least 1", atLeast(1))
 	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
@@ -291,7 +290,6 @@ func newMemoryShowCommand() *cobra.Command {
 	}
 
 	opts.addNodeFlag(cmd)
-	opts.addTokenFlag(cmd)
 	return cmd
 }
 
@@ -340,12 +338,11 @@ run.`,
 
 	opts.addNodeFlag(cmd)
 	opts.addOperatorFlags(cmd)
-	opts.addTokenFlag(cmd)
 	return cmd
 }
 
 func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
-	if len(opts.namedNodes()) > 0 || isGiven(cmd, "operator-key") {
+	if opts.wantsRegion() || isGiven(cmd, "operator-key") {
 		return opts.onNode(opts.forgetAsOperator)(cmd, args)
 	}
 	return withHome(forgetOwn)(cmd, args)
@@ -368,8 +365,8 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 
 	id := args[0]
 	reader := operator.Key
-	if cmp.Or(opts.token, os.Getenv(tokenVariable)) != "" {
-		reader = nil // a region with tokens ignores the key
+	if cmp.Or(opts.token, os.Getenv(tokenVariable)) != "" || opts.usesLogin() {
+		reader = nil // a token or a login gives the right to read
 	}
 
 	// A whole id also works while the index does not.

@@ -43,7 +43,7 @@ Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not check
 	cmd.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
 	cmd.Flags().BoolVar(&opts.printOnly, "print", false,
 		"only print the receipt, for another auditor; it contains the prompt and the answer")
-	opts.addCallSource(cmd)
+	opts.addNodeFlag(cmd)
 	return cmd
 }
 

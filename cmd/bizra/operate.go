@@ -16,7 +16,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key"
+const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key, " +
+	"or run `bizra login`"
 
 // operatorOptions name the operators who sign an action.
 type operatorOptions struct {
@@ -25,7 +26,7 @@ type operatorOptions struct {
 }
 
 func (opts *operatorOptions) addOperatorFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
 }
 
 // addChangeFlags adds the flags of a command that changes a region's document, voters or children.
@@ -34,7 +35,7 @@ func (opts *operatorOptions) addChangeFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil, cosignerHelp)
 }
 
-// operator returns the operator in --operator-key, with those in --cosigner.
+// operator returns the operator in --operator-key or of the login, with those in --cosigner.
 func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
 		if a.TakesAway() && !asJSON(cmd) {
@@ -44,7 +45,7 @@ func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client)
 	}
 	o = &operate.Operator{Client: region, Note: noter(cmd), Accepted: adviseBackup}
 
-	o.Key, err = openKey("operator-key", opts.operatorKey, operatorKeyHelp)
+	o.Key, err = openOperatorKey(cmd, opts.operatorKey)
 	if err == nil && len(opts.cosigner) > 0 {
 		o.Signed, o.Cosigners, err = opts.cosigners()
 	}
@@ -95,11 +96,17 @@ func explainedToOperator(cmd *cobra.Command, err error) error {
 			err, sameFile(cmd))
 	}
 	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
+		// If this operator has a login, the other one is likely to have one too.
+		ownKey := ""
+		if cmd.Flags().Changed("operator-key") {
+			ownKey = " --operator-key FILE"
+		}
+
 		return &unfinished{
 			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. "+
-				"Another operator must run this by %s%s:\n\n  %s --cosigner %s --operator-key FILE",
+				"Another operator must run this by %s%s:\n\n  %s --cosigner %s%s",
 				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
-				sameCommand(cmd, u.Leaves), u.Signed),
+				sameCommand(cmd, u.Leaves), u.Signed, ownKey),
 		}
 	}
 
@@ -176,7 +183,7 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch f.Name {
-		case "operator-key", "cosigner", "node", "json", "yes", "timeout":
+		case "operator-key", "cosigner", nodeFlag, tokenFlag, contextFlag, "json", "yes", "timeout":
 			return
 		}
 		for _, v := range valuesOf(f) {

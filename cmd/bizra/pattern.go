@@ -165,8 +165,8 @@ func (opts *patternsElevateOptions) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if signer.Key == nil {
-		return usagef("--key is missing: name the agent's key file")
+	if err := opts.needKey("name the agent's key file"); err != nil {
+		return err
 	}
 
 	region, err := opts.dial(cmd, submitRetriesMax)
@@ -179,7 +179,10 @@ func (opts *patternsElevateOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	signer = identified(cmd.Context(), region, signer)
+	if signer, err = completed(cmd, region, signer); err != nil {
+		return err
+	}
+
 	r, err := operate.Elevate(cmd.Context(), region, signer, p)
 	if err != nil {
 		return err

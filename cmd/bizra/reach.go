@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -16,17 +18,17 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 // nodeDefault is the default address of a node's HTTP API.
 const nodeDefault = "http://127.0.0.1:8420"
-
-// tokenVariable is the environment variable with the token for the HTTP API.
-const tokenVariable = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
 
 // How often a request is repeated if there is no decision. Reads fail soon, so that the user sees that no node runs.
 // Submissions wait until an election is over.
@@ -37,52 +39,86 @@ const (
 	noticeablePause  = time.Second // tell the user when a retry waits this long
 )
 
-// clientOptions say how a command reaches a node. A command binds only the flags that it has.
+// clientOptions say how a command reaches a node. The first of these decides:
+//
+//  1. --node, then --context
+//  2. $BIZRA_NODE, then $BIZRA_CONTEXT
+//  3. the current context of `bizra login`
+//  4. the service of `bizra up`
+//  5. the socket of a server on this machine
+//  6. the address of `bizra dev`
 type clientOptions struct {
-	node  []string // nil without --node
+	choice
+
 	stale bool
 	token string // without it, a client sends $BIZRA_TOKEN
 	key   string // an agent's key file, with which it can also read its own entries
+
+	identity pci.Signer // the key in --key, if a command has opened it
 }
 
-// addNodeFlag adds --node. It also wraps cmd.RunE, which must be set already, to give advice if no node answers.
+// addNodeFlag lets a command use the root's --node, --token and --context. It wraps cmd.RunE, which must be set
+// already, to read them and to give advice if no node answers.
 func (opts *clientOptions) addNodeFlag(cmd *cobra.Command) {
-	cmd.Flags().StringSliceVar(&opts.node, "node", nil,
-		"URL of a node, or of several nodes of one region, separated by commas (default: "+
-			"$BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+	markAsksNode(cmd)
 
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		err := run(cmd, args)
-		return opts.explained(err)
+		opts.choice = choiceOf(cmd)
+		opts.token, _ = cmd.Flags().GetString(tokenFlag)
+		return opts.explained(run(cmd, args))
 	}
 }
 
-// namedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE, otherwise none.
-func (opts *clientOptions) namedNodes() []string {
+// nodeOption returns --node and --context as they are on the command line, or "". A suggested command needs them to
+// reach the same node.
+func (opts *clientOptions) nodeOption() (text string) {
 	if opts.node != nil {
-		return opts.node
+		text = " --node " + format.Shell(strings.Join(opts.node, ","))
 	}
-	return strings.FieldsFunc(os.Getenv("BIZRA_NODE"), func(r rune) bool { return r == ',' })
+	if opts.context != "" {
+		text += " --context " + format.Shell(opts.context)
+	}
+	return text
 }
 
-// nodeOption returns --node as it is on the command line, or "". A suggested command needs it to reach the same node.
-func (opts *clientOptions) nodeOption() string {
-	if opts.node == nil {
-		return ""
+// wantsRegion reports whether a command such as `bizra log` is about a region, and not about this machine's agents.
+func (opts *clientOptions) wantsRegion() bool {
+	if len(opts.namedNodes()) > 0 || opts.usesLogin() {
+		return true
 	}
-	return " --node " + format.Shell(strings.Join(opts.namedNodes(), ","))
+
+	dir, err := userdir.Find()
+	isSetUp := err == nil && dir.Has(settings.FileConfig)
+	return !isSetUp && serverSocket() != ""
 }
 
-// targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the
-// default.
+// serverSocket returns the URL of a server on this machine that runs and admits this user, or "".
+func serverSocket() string {
+	sockets := []string{filepath.Join(home.PackagedDir, home.FileSocket)}
+	if own, err := userdir.Find(); err == nil {
+		sockets = slices.Insert(sockets, 0, filepath.Join(own.Server(), home.FileSocket))
+	}
+	return login.LocalServer(sockets...)
+}
+
+// localNode returns the node for a user who has named none and has no login.
+func localNode() string {
+	if dir, err := userdir.Find(); err == nil && dir.Has(userdir.NodeSocket) {
+		return dir.URL()
+	}
+	return cmp.Or(serverSocket(), nodeDefault)
+}
+
+// targets returns the nodes that a command uses. For the voters of a login, it returns "context NAME".
 func (opts *clientOptions) targets() ([]string, error) {
+	if opts.usesLogin() {
+		return []string{"context " + opts.contextName()}, nil
+	}
+
 	nodes := opts.namedNodes()
 	if len(nodes) == 0 {
-		nodes = []string{nodeDefault}
-		if home, err := userdir.Find(); err == nil && home.Has(userdir.NodeSocket) {
-			nodes = []string{home.URL()}
-		}
+		nodes = []string{localNode()}
 	}
 
 	for _, n := range nodes {
@@ -108,29 +144,41 @@ func isMultiaddr(nodes []string) bool { return strings.HasPrefix(nodes[0], "/") 
 
 func userAgent() string { return "bizra/" + programVersion() }
 
-// dial returns a client for the nodes on the command line. It is never closed, because the process ends with the
-// command.
+// dial returns a client for the command's region. It is never closed, because the process ends with the command.
 func (opts *clientOptions) dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
+	return opts.dialWith(cmd, client.Config{RetriesMax: retriesMax, Stale: opts.stale, OnPause: sayOnce(cmd)})
+}
+
+// dialWith is dial for other limits. It adds the nodes and the credentials to cfg.
+func (opts *clientOptions) dialWith(cmd *cobra.Command, cfg client.Config) (*client.Client, error) {
 	nodes, err := opts.targets()
 	if err != nil {
 		return nil, err
 	}
+
+	cfg.UserAgent = userAgent()
+	cfg.Keys = func() []pci.Signer { return opts.ownKeys(cmd, nodes) }
+	if opts.usesLogin() {
+		conn, err := connectLogin(cmd)
+		if err != nil {
+			return nil, err
+		}
+
+		// $BIZRA_TOKEN is for some URL, and this region must not get it by accident.
+		cfg.Token = opts.token
+		return conn.Client(cfg)
+	}
+
+	cfg.Token = cmp.Or(opts.token, os.Getenv(tokenVariable))
 	if isMultiaddr(nodes) {
-		return nil, usagef(
-			"--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts",
-			nodes[0])
+		key, err := opts.streamKey(cmd)
+		if err != nil {
+			return nil, err
+		}
+		return login.Dial(cmd.Context(), key, programVersion(), nodes, cfg)
 	}
 
-	cfg := client.Config{
-		URLs:       nodes,
-		RetriesMax: retriesMax,
-		Stale:      opts.stale,
-		UserAgent:  userAgent(),
-		OnPause:    sayOnce(cmd),
-		Token:      cmp.Or(opts.token, os.Getenv(tokenVariable)),
-		Keys:       func() []pci.Signer { return opts.ownKeys(cmd, nodes) },
-	}
-
+	cfg.URLs = nodes
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)
@@ -138,8 +186,32 @@ func (opts *clientOptions) dial(cmd *cobra.Command, retriesMax int) (*client.Cli
 	return c, nil
 }
 
-// ownKeys returns the key in --key, otherwise those of this machine's agents. Only the nodes that get their records may
-// see tokens of these.
+// streamKey returns the key for a connection to a multiaddr: the one in --key, else the login's, else a new one.
+func (opts *clientOptions) streamKey(cmd *cobra.Command) (_ *pci.PrivateKey, err error) {
+	if opts.identity == nil && opts.key != "" {
+		if opts.identity, err = openKey("key", opts.key, ""); err != nil {
+			return nil, err
+		}
+	}
+	if key, ok := opts.identity.(*pci.PrivateKey); ok {
+		return key, nil
+	}
+
+	switch mine, err := loginOf(cmd); {
+	case err != nil:
+		return nil, err
+	case mine != nil:
+		return mine.LoginKey()
+	case opts.identity != nil:
+		return nil, usagef("a connection to a multiaddr needs a private key, and an SSH agent does not reveal it: " +
+			"run `bizra login`, or name an http:// URL with --node")
+	default:
+		return newKey(), nil
+	}
+}
+
+// ownKeys returns the key in --key, otherwise the login's, otherwise those of this machine's agents. Only the nodes
+// that get their records may see tokens of these.
 func (opts *clientOptions) ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 	if opts.key != "" {
 		key, err := openKey("key", opts.key, "")
@@ -148,6 +220,12 @@ func (opts *clientOptions) ownKeys(cmd *cobra.Command, nodes []string) []pci.Sig
 			return nil
 		}
 		return []pci.Signer{key}
+	}
+
+	if mine, _ := loginOf(cmd); mine != nil && opts.usesLogin() {
+		if key, _, err := mine.Agent(); err == nil {
+			return []pci.Signer{key}
+		}
 	}
 
 	gov, err := userdir.OpenGovernor()
@@ -192,6 +270,14 @@ func (opts *clientOptions) explained(err error) error {
 		return nil
 	}
 
+	foundNothing := (unreached(err) || errors.Is(err, userdir.ErrNotSetUp)) && !opts.wantsRegion()
+	if _, denied := os.Stat(filepath.Join(home.PackagedDir, home.FileSocket)); foundNothing && os.IsPermission(denied) {
+		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, home.PackagedDir)
+	}
+	if opts.usesLogin() {
+		return explainedToLogin(opts.contextName(), err)
+	}
+
 	nodes, terr := opts.targets()
 	op, ok := errors.AsType[*net.OpError](err)
 	if terr != nil || !ok || op.Op != "dial" {
@@ -215,6 +301,20 @@ func (opts *clientOptions) explained(err error) error {
 	return fmt.Errorf(
 		"no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
 		strings.Join(nodes, ", "), start, op)
+}
+
+// explainedToLogin says what to do if a login reaches no voter, or is refused.
+func explainedToLogin(name string, err error) error {
+	if down, ok := errors.AsType[*login.NoVoterError](err); ok {
+		return fmt.Errorf("no voter of context %s answers: check that they run, and that this machine reaches their "+
+			"port. If all have moved, run `bizra login --node MULTIADDR` with a new one (%w)", name, down)
+	}
+
+	if failed, ok := errors.AsType[*url.Error](err); ok && errors.Is(err, p2p.ErrCallRefused) {
+		return fmt.Errorf("the region refuses your login %s: ask an operator for a new line from `bizra invite` (%w)",
+			name, failed.Err)
+	}
+	return err
 }
 
 // unreached reports whether nobody listens at an address.

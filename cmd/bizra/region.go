@@ -53,7 +53,7 @@ type regionRecoverOptions struct {
 func newRegionRecoverCommand() *cobra.Command {
 	opts := &regionRecoverOptions{}
 	cmd := &cobra.Command{
-		Use:   "recover --data-dir DIR --operator-key FILE",
+		Use:   "recover --data-dir DIR",
 		Short: "Continue from one voter's disk after most disks were lost",
 		Args:  takes(),
 		Long: `recover makes the voter whose home is DIR the only voter of its region. Use it when most of the
@@ -80,7 +80,7 @@ If no voter is left, use the home of a member, or one that "bizra ledger restore
 
 	neededFlag(cmd, &opts.home, "data-dir", "the home of the voter that still has its disk, or of a member if none has",
 		"name the home of the voter that still has its disk")
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator of the region")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
 	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil,
 		"key `file` of another operator, if the region needs several; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.join, "join", nil,
@@ -193,7 +193,7 @@ Start the node where agents cannot reach it, and first repeat
 Approvals and credits that were used since then can be used again. All invitations are closed.`
 
 func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error) {
-	key, err := openKey("operator-key", opts.operatorKey, operatorKeyHelp)
+	key, err := openOperatorKey(cmd, opts.operatorKey)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,11 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 		lagNoted.Do(func() { note(root, "%v", lag) })
 	})
 
+	ctx, closeLogin := withLogin(ctx)
 	cmd, err := root.ExecuteContextC(ctx)
+	if err := closeLogin(); err != nil {
+		note(root, "bizra: %v", err)
+	}
 	err = explainedToOperator(cmd, err)
 
 	// A command with a log has replaced standard error by a queue.
@@ -124,11 +128,12 @@ Exit codes:
   4  signed, but another operator must sign too
   5  the backup is valid, but not up to date
 
-Environment variables:
-  BIZRA_NODE   node to use without --node
-  BIZRA_TOKEN  token for that node
+A command uses the first of these:
+  --node, --context, $BIZRA_NODE, $BIZRA_CONTEXT, the current login,
+  the service of "bizra up", a server on this machine, "bizra dev"
 {{end}}`)
 	root.PersistentFlags().Bool(jsonFlag, false, "print JSON, for errors too")
+	addGlobalFlags(root)
 	root.Version = programVersion()
 	root.SilenceUsage = true
 	root.SilenceErrors = true
@@ -206,7 +211,7 @@ func addCommandGroups(root *cobra.Command) {
 		newUpCommand(),
 		newDownCommand(),
 		newLogCommand(),
-		newOpenCommand(),
+		newUICommand(),
 		newApproveCommand(),
 		newCheckCommand(),
 		newReplayCommand(),

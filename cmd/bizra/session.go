@@ -50,7 +50,6 @@ func newSessionShowCommand() *cobra.Command {
 	})
 
 	addPageFlags(cmd, &opts.limit)
-	opts.addTokenFlag(cmd)
 	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at the step with this number")
 	restrict(cmd, "from", &opts.from, "the first step has number 0", atLeast[int64](0))
 	return cmd

@@ -23,7 +23,7 @@ line of JSON. The exit code is 3 if the proof was denied.`
 func newSessionOpenCommand() *cobra.Command {
 	opts := &submissionOptions{}
 	cmd := &cobra.Command{
-		Use:   "open SESSION --key FILE",
+		Use:   "open SESSION",
 		Short: "Open a session with a signed proof",
 		Args:  takes("a session"),
 		Long: "open signs a proof that opens a session, and submits it. " +
@@ -62,7 +62,7 @@ type sessionStepOptions struct {
 func newSessionStepCommand() *cobra.Command {
 	opts := &sessionStepOptions{}
 	cmd := &cobra.Command{
-		Use:   "step SESSION --key FILE",
+		Use:   "step SESSION",
 		Short: "Submit a step of a session to the gates, as a signed proof",
 		Args:  takes("a session"),
 		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it.
@@ -130,7 +130,7 @@ func (opts *submissionOptions) signsSteps(
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		const keyHelp = "name the agent's key file; `bizra keygen --out agent.key` creates one"
-		if err := need("key", opts.key, keyHelp); err != nil {
+		if err := opts.needKey(keyHelp); err != nil {
 			return err
 		}
 

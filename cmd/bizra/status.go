@@ -24,7 +24,7 @@ func newStatusCommand() *cobra.Command {
 		Short: "Show how your agents are guarded, or the state of a node and its region",
 		Args:  takes(),
 		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the
-newest calls. With --node or $BIZRA_NODE, or if you never ran "bizra up", it shows a node and its region.`,
+newest calls. With a login or --node, or if you never ran "bizra up", it shows a node and its region.`,
 		Example: `  bizra status
   bizra status --node http://10.0.0.7:8420 --json
   bizra status --node unix://$HOME/.bizra/node.sock`,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -77,10 +78,9 @@ type submissionOptions struct {
 	signerOptions
 	waitOptions
 
-	texts         string
-	connectionKey string
-	federation    string
-	signOnly      bool // only `bizra submit` has this flag
+	texts      string
+	federation string
+	signOnly   bool // only `bizra submit` has this flag
 }
 
 // addSubmitFlags adds the flags that [submissionOptions.newSubmission] reads.
@@ -92,9 +92,6 @@ func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
 		"where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
 	restrict(cmd, "texts", &opts.texts,
 		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
-	cmd.Flags().StringVar(&opts.connectionKey, "connection-key", "",
-		"key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not "+
-			"running (default: --key, else a new key)")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
 		"federation document with the rules in force (default: ask the node)")
 }
@@ -109,7 +106,7 @@ type signerOptions struct {
 }
 
 func (opts *signerOptions) addSignerFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.key, "key", "", "key file to sign with")
+	cmd.Flags().StringVar(&opts.key, "key", "", "key file to sign with (default: the agent of your login)")
 	cmd.Flags().StringVar(&opts.agentID, "agent-id", "",
 		"sender.agent_id, as the agent was registered (default: the id that the region has for the key; "+
 			"for a new key, agent- and its first 16 digits)")
@@ -149,7 +146,41 @@ func (opts *signerOptions) signer() (s client.Sender, err error) {
 	}
 	if opts.key != "" {
 		s.Key, err = openKey("key", opts.key, "")
+		opts.identity = s.Key
 	}
+	return s, err
+}
+
+// needKey returns a usage error if there is neither --key nor a login. what tells the user what to give.
+func (opts *signerOptions) needKey(what string) error {
+	if opts.contextName() != "" {
+		return nil
+	}
+	return need("key", opts.key, what)
+}
+
+// completed gives a signer the agent of the login if it has no key, and otherwise its id. See [identified].
+func completed(cmd *cobra.Command, region *client.Client, s client.Sender) (client.Sender, error) {
+	if s.Key != nil {
+		return identified(cmd.Context(), region, s), nil
+	}
+
+	mine, err := loginOf(cmd)
+	if mine == nil {
+		return s, err
+	}
+	key, id, err := mine.Agent()
+	if err != nil {
+		return s, err
+	}
+
+	isNew, err := mine.RegisterAgent(cmd.Context(), region, operatorPassphrase)
+	if isNew && !asJSON(cmd) {
+		note(cmd, "Registered the agent %s, which signs the proofs of this login.", id)
+	}
+
+	s.Key = key
+	s.AgentID = cmp.Or(s.AgentID, id)
 	return s, err
 }
 
@@ -361,9 +392,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	offline := sub.SignOnly && sub.Known != nil
 	switch {
 	case isMultiaddr(nodes) && offline:
-	case isMultiaddr(nodes):
-		sub.region, err = opts.dialStream(cmd, nodes, signer.Key)
-	case offline:
+	case isMultiaddr(nodes), offline:
 		sub.region, err = opts.dial(cmd, submitRetriesMax)
 	default:
 		sub.region, err = opts.dialChecked(cmd)
@@ -374,7 +403,12 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		sub.Region = sub.region
 	}
 	if err == nil && !offline {
-		sub.Sender = identified(cmd.Context(), sub.region, sub.Sender)
+		sub.Sender, err = completed(cmd, sub.region, sub.Sender)
+	}
+
+	// A reader can still submit envelopes that others have signed.
+	if errors.Is(err, login.ErrNoAgent) && cmd.Name() == "submit" {
+		return sub, nil
 	}
 	return sub, err
 }

@@ -29,7 +29,7 @@ func guesses() map[string]string {
 		"connect": "`bizra node --join` joins a peer network, and `bizra join` sends your " +
 			"agents' records to a region",
 		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
-		"ui|web|dashboard|browse":          "`bizra open` shows the web UI in a browser",
+		"web|dashboard|browse":             "`bizra ui` shows the web UI in a browser",
 		"observe|enforce": "`bizra hook mode observe` denies nothing, " +
 			"and `bizra hook mode enforce` denies again",
 		"rules|policy":                          "`bizra constitution` has the commands for the rules",
@@ -67,6 +67,7 @@ func renamed() map[string]string {
 		"log agents":           "agent list --calls",
 		"market issue":         "market buy RESOURCE UNITS",
 		"market reassess":      "market reprice",
+		"open":                 "ui",
 		"models why":           "models explain",
 		"pattern elevate":      "pattern publish",
 		"peers":                "region nodes",

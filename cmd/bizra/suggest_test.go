@@ -78,7 +78,7 @@ func TestNodeVariable(t *testing.T) {
 	seen := 0
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
 		c := todo[0]
-		if c.Flag("node") == nil || c.Name() == "open" { // it serves until it is stopped, and chooses as status does
+		if !asksNode(c) || c.Name() == "ui" { // it serves until it is stopped, and chooses as status does
 			continue
 		}
 

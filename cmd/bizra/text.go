@@ -11,11 +11,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// addTokenFlag adds --token, for commands that read what agents sent.
-func (opts *clientOptions) addTokenFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.token, "token", "", "reader token (default: $BIZRA_TOKEN)")
-}
-
 // shownText is a text in the output of `bizra log show --texts --json`.
 type shownText struct {
 	SHA256 string `json:"sha256"` // digest of salt and text, as in the envelope

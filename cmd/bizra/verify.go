@@ -66,9 +66,7 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		RunE: opts.run,
 	}
 
-	neededFlag(cmd, &opts.federation, "federation", "federation document (file)",
-		"the federation document that you trust; if you have none, `bizra federation show --json` prints "+
-			"that of a node")
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document (default: that of your login)")
 	addPinFlag(cmd, &opts.pin)
 	cmd.Flags().StringVar(&opts.ledger, "ledger", "",
 		"`path` of the ledger that must have the entry (default: any region of the document)")
@@ -78,7 +76,15 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 	return cmd
 }
 
-func (opts *verifyOptions) run(cmd *cobra.Command, args []string) error {
+func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
+	if opts.federation, err = trustedPath(cmd, opts.federation); err != nil {
+		return err
+	}
+	if opts.federation == "" {
+		return usagef("--federation is missing: the federation document that you trust; if you have none, " +
+			"`bizra federation show --json` prints that of a node, and `bizra login` pins one")
+	}
+
 	doc, err := userfile.ReadDocument(opts.federation)
 	if err != nil {
 		return err

@@ -94,7 +94,7 @@ func TestNoCommandPrintsEscapeSequences(t *testing.T) {
 			try(sub)
 		}
 
-		if c.Flags().Lookup("node") == nil || c.Name() == "backup" || c.Name() == "open" {
+		if !asksNode(c) || c.Name() == "backup" || c.Name() == "ui" {
 			return // those two keep running
 		}
 

@@ -62,7 +62,7 @@ func (opts *newVoterOptions) newVoter(name string) *operate.NewVoter {
 func newVoterAddCommand() *cobra.Command {
 	opts := &newVoterOptions{}
 	return opts.addNewVoterFlags(&cobra.Command{
-		Use:     "promote NAME --node-key KEY --operator-key FILE",
+		Use:     "promote NAME --node-key KEY",
 		Short:   "Make a member a voter",
 		Args:    takes("a name for the voter"),
 		Example: "  bizra region promote eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
@@ -76,7 +76,7 @@ func newVoterAddCommand() *cobra.Command {
 func newVoterRemoveCommand() *cobra.Command {
 	opts := &voterOptions{}
 	return opts.addVoterFlags(&cobra.Command{
-		Use:     "remove VOTER --operator-key FILE",
+		Use:     "remove VOTER",
 		Short:   "Remove a voter, for good",
 		Args:    takes("a voter"),
 		Example: "  bizra region remove eu-2 --operator-key operators/eu.key",
@@ -96,7 +96,7 @@ type voterReplaceOptions struct {
 func newVoterReplaceCommand() *cobra.Command {
 	opts := &voterReplaceOptions{}
 	cmd := opts.addNewVoterFlags(&cobra.Command{
-		Use:     "replace OLD --name NEW --node-key KEY --operator-key FILE",
+		Use:     "replace OLD --name NEW --node-key KEY",
 		Short:   "Replace a voter with a new node",
 		Args:    takes("the voter to replace"),
 		Example: "  bizra region replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
@@ -122,7 +122,7 @@ func (opts *voterReplaceOptions) run(cmd *cobra.Command, args []string) error {
 func newVoterTransferCommand() *cobra.Command {
 	opts := &voterOptions{}
 	return opts.addVoterFlags(&cobra.Command{
-		Use:     "transfer-leader VOTER --operator-key FILE",
+		Use:     "transfer-leader VOTER",
 		Short:   "Make a voter the leader",
 		Args:    takes("a voter"),
 		Example: "  bizra region transfer-leader eu-3 --operator-key operators/eu.key",

@@ -305,6 +305,10 @@ func (s *Server) ruleRoutes() []route {
 			"Get the proposed federation documents, and the progress of the regions in choosing one",
 			s.backend.FederationStatus),
 		adopt,
+		read(s, access.Agent, "/v1/federation/adoptions/{id}",
+			"Get a later version of the federation document, with the signatures that put it in force", adoption,
+			like(id("The version, from 2"), licensePattern, "the version of a federation document")).
+			or(http.StatusNotFound),
 		get(access.Agent, "/v1/documents/{id}",
 			"Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{},
 			s.document, digestID("a federation document")).

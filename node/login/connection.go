@@ -3,10 +3,12 @@ package login
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -49,7 +51,12 @@ type Connection struct {
 
 	host    host.Host
 	stop    context.CancelFunc
+	open    context.Context //nolint:containedctx // ends with Close
 	running sync.WaitGroup
+
+	beforeClose func() error // may be nil
+	answered    atomic.Bool  // the last request got an answer
+	wrote       atomic.Bool  // a request may have changed the region
 }
 
 // Connect returns a connection to the voters of a region. It dials only when there is a request. The caller must close
@@ -71,9 +78,27 @@ func Connect(to Target) (*Connection, error) {
 
 	voters := discover.NewFinder(h, to.Document, to.Region, nodes, to.Voters)
 	ctx, stop := context.WithCancel(context.Background())
-	conn := &Connection{Link: NewLink(h, to.Region, voters), host: h, stop: stop}
-	conn.running.Go(func() { voters.Run(ctx, to.Save, log) })
+	conn := &Connection{Link: NewLink(h, to.Region, voters), host: h, open: ctx, stop: stop}
+	conn.whileOpen(func(open context.Context) { voters.Run(open, to.Save, log) })
 	return conn, nil
+}
+
+// whileOpen runs a task whose context ends with the connection.
+func (c *Connection) whileOpen(task func(open context.Context)) {
+	c.running.Go(func() { task(c.open) })
+}
+
+// RoundTrip implements [http.RoundTripper]. See [Link.RoundTrip].
+func (c *Connection) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodGet {
+		c.wrote.Store(true)
+	}
+
+	res, err := c.Link.RoundTrip(r)
+	if r.Context().Err() == nil {
+		c.answered.Store(err == nil)
+	}
+	return res, err
 }
 
 // Client returns a client that uses the connection. It sets the URLs and the HTTP client of cfg.
@@ -84,8 +109,12 @@ func (c *Connection) Client(cfg client.Config) (*client.Client, error) {
 }
 
 // Close saves what the connection has learned, and ends its requests.
-func (c *Connection) Close() error {
+func (c *Connection) Close() (err error) {
+	if c.beforeClose != nil {
+		err = c.beforeClose()
+	}
+
 	c.stop()
 	c.running.Wait()
-	return c.host.Close()
+	return errors.Join(err, c.host.Close())
 }

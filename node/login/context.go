@@ -3,11 +3,15 @@ package login
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"github.com/gofrs/flock"
+
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
@@ -15,16 +19,17 @@ import (
 
 // The files of a context.
 const (
-	fileRecord      = "context.json"
-	fileLoginKey    = "login.key"
-	fileOperatorKey = "operator.key"
-	fileDocument    = "federation.json"
-	fileVoters      = "voters.json"
+	fileRecord        = "context.json"
+	fileLoginKey      = "login.key"
+	fileOperatorKey   = "operator.key"
+	fileDocument      = "federation.json"
+	fileVoters        = "voters.json"
+	fileFirstDocument = "federation-at-login.json"
+	fileInvitation    = "invitation.key" // only with a lease, to join again
+	fileLock          = "lock"
 )
 
 const recordVersion = 1
-
-const roleOperator = "operator"
 
 // Record says what a context is a login to. It has no secrets.
 type Record struct {
@@ -37,6 +42,7 @@ type Record struct {
 	OperatorKeyFile string   `json:"operator_key_file,omitempty"` // if the key is outside the context
 	Origin          string   `json:"origin"`                      // hash of the invitation
 	Pending         bool     `json:"pending,omitempty"`           // the region has not admitted it yet
+	Leased          bool     `json:"leased,omitempty"`            // its invitation is reusable
 }
 
 // Context is one login to one region.
@@ -99,15 +105,17 @@ func (c *Context) checkFinished() error {
 // Admission is what a login learns when its region admits it.
 type Admission struct {
 	Holder    string               // its name in the ledger
-	Document  *federation.Document // which the caller has verified
+	Document  *federation.Document // which the caller has verified; nil keeps that of a finished context
 	Addresses []string             // multiaddrs of voters
 	Voters    []byte               // the state of a finder; may be nil
 }
 
 // Finish completes a context, and makes it the current one. It may be repeated.
 func (c *Context) Finish(admitted Admission) error {
-	if err := c.write(fileDocument, admitted.Document.Canonical()); err != nil {
-		return err
+	if document := admitted.Document; document != nil {
+		if err := errors.Join(c.write(fileFirstDocument, document.Canonical()), c.pin(document)); err != nil {
+			return err
+		}
 	}
 	if err := c.write(fileVoters, admitted.Voters); err != nil {
 		return err
@@ -132,7 +140,7 @@ func (c *Context) OperatorKeyPath() string { return cmp.Or(c.OperatorKeyFile, c.
 // OperatorKey opens the key that signs an operator's actions. It asks for the passphrase at most once, and not at all
 // if the SSH agent has the key. It fails if the context has another role.
 func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
-	if c.Role != roleOperator {
+	if !c.IsOperator() {
 		return nil, fmt.Errorf("only an operator can do this, but you are logged in to %s as %s: "+
 			"ask an operator, or choose another login with --context", c.Name, c.Role)
 	}
@@ -152,38 +160,16 @@ func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
 	return key, nil
 }
 
-// Document returns the newest federation document that the context has verified. It needs no network.
-func (c *Context) Document() (*federation.Document, error) {
-	if err := c.checkFinished(); err != nil {
-		return nil, err
-	}
+// IsOperator reports whether the context has an operator key.
+func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
 
-	text, err := os.ReadFile(c.Path(fileDocument))
-	if err != nil {
-		return nil, fmt.Errorf("read the document of context %s: %w", c.Name, err)
+// locked calls change while no other process changes what the context has learned.
+func (c *Context) locked(change func() error) error {
+	lock := flock.New(c.Path(fileLock))
+	if err := lock.Lock(); err != nil {
+		return fmt.Errorf("lock context %s: %w", c.Name, err)
 	}
-	return federation.Parse(text)
-}
+	defer lock.Close()
 
-// Connect returns a connection to the context's region. version is that of the program.
-func (c *Context) Connect(version string) (*Connection, error) {
-	document, err := c.Document()
-	if err != nil {
-		return nil, err
-	}
-	key, err := c.LoginKey()
-	if err != nil {
-		return nil, err
-	}
-
-	voters, _ := os.ReadFile(c.Path(fileVoters)) // without it, the finder begins with the addresses
-	return Connect(Target{
-		Key:       key,
-		Document:  document,
-		Region:    c.Region,
-		Addresses: c.Addresses,
-		Voters:    voters,
-		Save:      func(state []byte) error { return c.write(fileVoters, state) },
-		Version:   version,
-	})
+	return change()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
+	"github.com/bizra/bizra/internal/socketpath"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -73,10 +75,25 @@ func Dial(
 
 	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
 		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
-			"give its http:// URL as --node, or the key of a registered agent as --key (%w)", err)
+			"run `bizra login`, or give the key of a registered agent as --key (%w)", err)
 	} else if err != nil {
 		return nil, err
 	}
 
 	return client.New(cfg)
+}
+
+// LocalServer returns the URL of the first private socket whose server runs and admits this user,
+// or "". It connects to find that out, because a crash leaves the socket behind.
+func LocalServer(sockets ...string) string {
+	for _, path := range sockets {
+		conn, err := socketpath.With(path, func(short string) (net.Conn, error) {
+			return net.DialTimeout("unix", short, dialTimeout)
+		})
+		if err == nil {
+			_ = conn.Close() // nothing was sent
+			return "unix://" + path
+		}
+	}
+	return ""
 }

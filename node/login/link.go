@@ -21,6 +21,12 @@ import (
 // streamIdleMax is how long an unused stream stays open.
 const streamIdleMax = time.Minute
 
+// NoVoterError says why each node that a [Link] knows cannot take a request.
+type NoVoterError struct{ error }
+
+// Unwrap returns the errors of the nodes.
+func (e *NoVoterError) Unwrap() error { return e.error }
+
 // Link sends HTTP requests to the voters of a region. It has a connection only while it has requests, and for a short
 // time afterward.
 type Link struct {
@@ -67,7 +73,7 @@ func OverStreams(h host.Host) *http.Transport {
 func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	voter, err := l.voters.Voter(r.Context())
 	if err != nil {
-		return nil, err
+		return nil, &NoVoterError{err}
 	}
 
 	// The service reads these while its user does nothing.

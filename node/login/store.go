@@ -201,7 +201,7 @@ func (s Store) resume(name, origin string) (*Context, error) {
 // create writes the context to a hidden folder, and then gives that its name.
 func (c *Context) create(req Request) (err error) {
 	var passphrase []byte
-	needsKey := req.Role == roleOperator && req.OperatorKey == ""
+	needsKey := c.IsOperator() && req.OperatorKey == ""
 	if needsKey {
 		if passphrase, err = req.Passphrase(); err != nil {
 			return err
@@ -244,4 +244,10 @@ func (c *Context) createKeys(loginKey *pci.PrivateKey) (err error) {
 		}
 	}
 	return loginKey.Save(c.Path(fileLoginKey))
+}
+
+// HasOperatorKey reports whether removing a context would delete an operator key.
+func (s Store) HasOperatorKey(name string) bool {
+	_, err := os.Stat(filepath.Join(s.path(name), fileOperatorKey))
+	return err == nil
 }

@@ -160,7 +160,7 @@ func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
 
 	if n := len(p.Elsewhere); n > 0 {
 		p.Lead = format.Number(int64(n)) + plural(n, " call waits", " calls wait") + " for a person."
-		p.Text = "A call is approved on the machine that has its command: run `bizra open` there, or `bizra approve`."
+		p.Text = "A call is approved on the machine that has its command: run `bizra ui` there, or `bizra approve`."
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (h *Handler) docs() http.HandlerFunc {
 	}
 }
 
-// openAPI serves the file that /docs links to, for `bizra open`. On a node, the HTTP API does that.
+// openAPI serves the file that /docs links to, for `bizra ui`. On a node, the HTTP API does that.
 func openAPI(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "openapi.json", time.Time{}, strings.NewReader(wire.OpenAPI))
 }

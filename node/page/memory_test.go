@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// agentMemories gives the page one agent's memories, as `bizra open` does.
+// agentMemories gives the page one agent's memories, as `bizra ui` does.
 type agentMemories struct {
 	region *client.Client
 	me     client.Sender

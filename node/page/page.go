@@ -1,7 +1,7 @@
 // Package page serves web pages about agents: what they did, which calls wait for approval, whether the regions are
 // healthy, and what the rules stopped.
 //
-// It reads all data through package client, so the same pages work in a node and in `bizra open` on any machine. Every
+// It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
 // page works without JavaScript and has its own address. The script only avoids reloading, and shows new calls.
 //
 // All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or

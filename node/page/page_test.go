@@ -351,7 +351,7 @@ func TestHeaders(t *testing.T) {
 	}
 }
 
-// The link at the bottom also works with `bizra open`, which serves no HTTP API.
+// The link at the bottom also works with `bizra ui`, which serves no HTTP API.
 func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
 	check.E2E(t)
 

@@ -45,7 +45,7 @@ func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func(
 			return x, release, err
 		}
 		if stopped := periodic.Sleep(ctx, lockPoll); stopped != nil {
-			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra open` that holds %s (%w)",
+			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra ui` that holds %s (%w)",
 				err, dir.Path(userdir.IndexLock), stopped)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 	"sync"
 )
 
-// browserAccess admits only the browser that opens the address from `bizra open`. Other users of this machine can reach
+// browserAccess admits only the browser that opens the address from `bizra ui`. Other users of this machine can reach
 // the port too.
 type browserAccess struct {
 	host, cookie string
@@ -59,7 +59,7 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Referrer-Policy", "no-referrer")
 		_, _ = io.WriteString(w, entrance) // an error means that the browser has gone
 	default:
-		http.Error(w, "This address works once, in one browser. Run `bizra open` again.", http.StatusForbidden)
+		http.Error(w, "This address works once, in one browser. Run `bizra ui` again.", http.StatusForbidden)
 	}
 }
 

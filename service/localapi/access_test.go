@@ -61,12 +61,12 @@ func TestAccess(t *testing.T) {
 		status int
 		text   string
 	}{
-		{"without the key", other, server.URL + "/activity", http.StatusForbidden, "bizra open"},
-		{"with a wrong key", other, server.URL + "/?key=guess", http.StatusForbidden, "bizra open"},
+		{"without the key", other, server.URL + "/activity", http.StatusForbidden, "bizra ui"},
+		{"with a wrong key", other, server.URL + "/?key=guess", http.StatusForbidden, "bizra ui"},
 		{"the first time", mine, address, http.StatusOK, "/activity"},
 		{"then", mine, server.URL + "/activity", http.StatusOK, "secret"},
 		{"again in the same browser", mine, address, http.StatusOK, "/activity"},
-		{"in another browser", other, address, http.StatusForbidden, "bizra open"},
+		{"in another browser", other, address, http.StatusForbidden, "bizra ui"},
 	} {
 		if status, text := get(step.c, step.url); status != step.status || !strings.Contains(text, step.text) {
 			t.Errorf("%s: %d %q, want %d and %q", step.what, status, text, step.status, step.text)

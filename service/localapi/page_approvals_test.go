@@ -28,7 +28,7 @@ import (
 
 const deskPassphrase = "correct horse battery"
 
-// approvalDesk is a home with an approver, its region, and the pages of `bizra open`.
+// approvalDesk is a home with an approver, its region, and the pages of `bizra ui`.
 type approvalDesk struct {
 	t     *testing.T
 	home  *govern.Governor

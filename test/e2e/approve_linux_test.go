@@ -59,13 +59,13 @@ func (u *user) start(args ...string) *bufio.Reader {
 	return bufio.NewReader(out)
 }
 
-// open starts `bizra open` and returns the address.
+// open starts `bizra ui` and returns the address.
 func (u *user) open(args ...string) string {
 	u.t.Helper()
 	line, err := u.start(append([]string{"open", "--no-browser", "--json"}, args...)...).ReadBytes('\n')
 	var said struct{ Address string }
 	if err := json.Unmarshal(line, &said); err != nil || said.Address == "" {
-		u.t.Fatalf("bizra open prints %q, want an address: %v", line, err)
+		u.t.Fatalf("bizra ui prints %q, want an address: %v", line, err)
 	}
 	if err != nil {
 		u.t.Fatal(err)
@@ -80,7 +80,7 @@ type browser struct {
 	pages string // URL
 }
 
-// newBrowser opens the address that `bizra open` printed.
+// newBrowser opens the address that `bizra ui` printed.
 func newBrowser(t *testing.T, address string) *browser {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
@@ -226,7 +226,7 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	u.says(0, "team:shop .*\n +"+text, "memory", "search")
 }
 
-// TestApproveInTheBrowser decides about calls with the requests that a browser sends to `bizra open`.
+// TestApproveInTheBrowser decides about calls with the requests that a browser sends to `bizra ui`.
 func TestApproveInTheBrowser(t *testing.T) {
 	t.Parallel()
 	const reset = "git reset --hard"

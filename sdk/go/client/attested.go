@@ -123,6 +123,16 @@ func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*Cer
 		query("after", number(after), "limit", number(limit)))
 }
 
+// AdoptionText returns a version of the federation document with the signatures that put it in force, as a bundle has
+// them. It verifies nothing. The error is [ErrNotFound] for the region's first version, and for a future one.
+func (c *Client) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
+	text, err := read[json.RawMessage](ctx, c, fmt.Sprint("read version ", version, " of the document"), request{
+		path:  fmt.Sprint("/v1/federation/adoptions/", version),
+		query: url.Values{"consistency": {"stale"}},
+	})
+	return *text, err
+}
+
 // DocumentText returns the canonical form of a present or former federation document. The digest is in hexadecimal.
 // The text is not checked against it.
 func (c *Client) DocumentText(ctx context.Context, digest string) ([]byte, error) {

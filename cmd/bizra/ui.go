@@ -10,14 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/userdir"
 )
 
-type openOptions struct {
+type uiOptions struct {
 	clientOptions
 
 	port      uint16
@@ -25,20 +24,20 @@ type openOptions struct {
 	log       string
 }
 
-func newOpenCommand() *cobra.Command {
-	opts := &openOptions{}
+func newUICommand() *cobra.Command {
+	opts := &uiOptions{}
 	cmd := &cobra.Command{
-		Use:   "open",
+		Use:   "ui",
 		Short: "Show in a browser what agents did, and decide about calls that wait",
 		Args:  takes(),
-		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your
+		Long: `ui serves the pages of bizra to a browser on this machine until you stop it. They show what your
 agents did, the calls that wait for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With --node or $BIZRA_NODE, the pages show the calls of all agents of a region.`,
-		Example: `  bizra open
-  bizra open --node http://10.0.0.7:8420`,
+With a login or --node, the pages show the calls of all agents of a region.`,
+		Example: `  bizra ui
+  bizra ui --node http://10.0.0.7:8420`,
 		RunE: opts.run,
 	}
 
@@ -50,7 +49,7 @@ With --node or $BIZRA_NODE, the pages show the calls of all agents of a region.`
 }
 
 // run serves pages about this machine's agents, or about those of a region.
-func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
+func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	_, local := opts.wantsLaptop()
 	if local {
 		calls, err := openLocalCalls()
@@ -69,8 +68,14 @@ func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	cfg := page.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
-	if cfg.Region, err = client.New(pageClient(nodes)); err != nil {
-		return usage.Mark(err)
+	reach := pageClient(nodes)
+	if opts.usesLogin() {
+		cfg.Unreachable = "Run `bizra status` to see why."
+		cfg.LogFlags = "--context " + opts.contextName()
+		reach.RetriesMax = readRetriesMax // each attempt goes to the next voter
+	}
+	if cfg.Region, err = opts.dialWith(cmd, reach); err != nil {
+		return err
 	}
 
 	// The user has named no node. If none runs at the default address either, the right advice is `bizra up`.
@@ -83,7 +88,7 @@ func (opts *openOptions) run(cmd *cobra.Command, _ []string) error {
 	return opts.servePages(cmd, cfg)
 }
 
-func (opts *openOptions) servePages(cmd *cobra.Command, cfg page.Config) error {
+func (opts *uiOptions) servePages(cmd *cobra.Command, cfg page.Config) error {
 	defer cfg.Region.Close()
 	cfg.Log = newLogger(cmd, logLevel(opts.log))
 	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), func(address string) error {
@@ -105,7 +110,7 @@ func pageClient(nodes []string) client.Config {
 }
 
 // offer prints the address, and opens it in a browser if there is one.
-func (opts *openOptions) offer(cmd *cobra.Command, address string) error {
+func (opts *uiOptions) offer(cmd *cobra.Command, address string) error {
 	err := showf(cmd, map[string]string{"address": address}, "Open %s\nCtrl-C stops it.\n", address)
 	if err != nil || asJSON(cmd) || opts.noBrowser {
 		return err
