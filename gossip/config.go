@@ -22,8 +22,7 @@ const (
 	peersMax             = 4096      // peers with a record
 	peerRecordTTL        = time.Hour // since the peer's last message
 	streamsMax           = peersMax
-	streamsPerPeerMax    = 4               // one is in use, the others are being replaced
-	admitTimeout         = 5 * time.Second // how long a stream waits for its peer to present an invitation
+	streamsPerPeerMax    = 4 // one is in use, the others are being replaced
 	peerBytesPerSecond   = 2 << 20
 	peerBytesBurst       = 8 << 20
 	reasonBytesMax       = 200

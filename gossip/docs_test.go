@@ -69,7 +69,6 @@ func gossipLimitsTable() string {
 			fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin),
 		},
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
-		{"time for a stranger to present an invitation after opening one", admitTimeout},
 		{"topics that a node uses", topicsMax},
 		{"peers with a behavior record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
 		{

@@ -100,7 +100,7 @@ func (r *Router) resetTrespassers() {
 }
 
 // reconnectGossip makes GossipSub try again to open streams to connected peers. It gives up on a peer that refuses four
-// times, which happens when this node connects before the peer knows its invitation.
+// times, which happens when this node connects before the peer's ledger shows it.
 func (r *Router) reconnectGossip() {
 	for _, p := range r.host.Network().Peers() {
 		if r.outbound.of(p) != nil || r.access.Role(p) < p2p.Foreign {

@@ -35,7 +35,7 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 		return nil
 	}
 
-	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitTimeout: admitTimeout}
+	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax}
 	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, limits, serve)
 }
 

@@ -30,6 +30,7 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/memory"
@@ -60,10 +61,12 @@ type Config struct {
 	Pin     *[32]byte   // required digest of the federation document
 	Version string      // program version
 
-	// OpenMembership is the key of an operator of the region. With it, the node invites every node of this machine that
+	// OpenMembership is the key of an operator of the region. With it, the node admits every node of this machine that
 	// asks. A member reads every entry, so this is only for trying things out, and the node must be
-	// [Config.OnLoopback]. Nil: a new member needs a token.
+	// [Config.OnLoopback]. Nil: a new member needs an invitation.
 	OpenMembership pci.Signer
+	// Invitation is the line with which a member joins again after its lease has ended. It may be nil.
+	Invitation *invitation.Line
 
 	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
 	// unless API.Activity is an open index. The node then adds its ledger to that one, and does not close it.
@@ -163,7 +166,6 @@ type Memo struct {
 	OpenEntries   follow.OpenEntries                                            // [follow.ParseEntries]
 	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
 	Directory     func(*federation.Document) *p2p.Directory                     // [p2p.NewDirectory]
-	Credential    func([]byte, *federation.Document) (*p2p.Credential, error)   // [p2p.NewCredential]
 	Verify        members.Verify                                                // [members.Config.Verify]
 	Share         func(id string, data []byte) []byte                           // [gossip.Config.Share]
 	OpenPattern   func([]byte) (*pci.Envelope, error)                           // [patterns.Open]

@@ -3,11 +3,10 @@ package node
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
@@ -48,29 +47,14 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	awaitReady(t, voter)
-	token := fsmtest.Key("token")
-	digest := fed.Document.Digest()
-	joined := t.TempDir()
-	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(action.MemberInvite, map[string]any{
-		"region": "a",
-		"token":  fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli(),
-	}, "")
-	check.Eventually(t, check.Patience, "the region takes the token", func() bool {
-		_, err := voter.Submit(t.Context(), [][]byte{invite.Canonical()})
-		return err == nil
-	})
-	if err := join.Run(t.Context(), joined, join.Config{Addresses: voter.Addresses(), Pin: &digest, Token: token, NewHost: p2p.NewHost, Log: voter.log}); err != nil {
-		t.Fatal(err)
-	}
-
-	member := startNode(t, joined, voter.Addresses()...)
+	member := startNode(t, memberHome(t, fed, voter), voter.Addresses()...)
 	awaitReady(t, member)
 	closeNode(t, member)
 	closeNode(t, voter)
 	voter = startNode(t, dir)
 	defer closeNode(t, voter)
 	check.Eventually(t, check.Patience, "the voter knows the member", func() bool {
-		return voter.access.Role(member.host.ID()) == p2p.Member
+		return slices.Contains(voter.access.OwnRegion(), member.host.ID())
 	})
 }
 
@@ -91,12 +75,8 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		inv, err := p2p.SignInvitation(p2p.Invitation{
-			Federation: d.Name, Region: "a", Node: h.NodeKey.Public(),
-			ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-		}, fed.Operators["a"])
 		who := home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember, Enrolled: true}
-		if err := errors.Join(err, h.SaveMember(who, d, inv.Canonical()), h.Unlock()); err != nil {
+		if err := errors.Join(h.SaveMember(who, d), h.Unlock()); err != nil {
 			t.Fatal(err)
 		}
 		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start

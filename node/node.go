@@ -60,7 +60,7 @@ type Node struct {
 	access    *p2p.Access
 	strangers *p2p.StrangerLimiter
 	peers     *p2p.PeerManager
-	inviter   *admit.Inviter
+	admission *admit.Server
 	running   atomic.Bool // Start has made all parts
 	state     *state
 	feed      *follow.Feed
@@ -180,7 +180,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
 		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
-		n.startStatus, n.startTraces, n.startHTTP, n.startReplica,
+		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease,
 	} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))
@@ -192,19 +192,23 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 }
 
 func (n *Node) startHost() (err error) {
-	n.inviter = &admit.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
+	n.admission = admit.New(admit.Config{
+		Node:   n,
+		Region: n.home.Identity.Region,
+		Wall:   n.cfg.Env.Wall,
+		Open:   n.cfg.OpenMembership,
+	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
-		Region:     n.home.Identity.Region,
-		Raft:       n.roster.RaftPeers,
-		Client:     n.roster.IsClient,
-		Ended:      n.roster.Ended,
-		Behind:     func() bool { return !n.running.Load() || n.NotReady() != "" },
-		Foreign:    n.foreignVoters,
-		NoRaft:     func() bool { return !n.runsRaft() },
-		InLedger:   n.inviter.InLedger,
-		Directory:  n.cfg.Memo.Directory,
-		Credential: n.cfg.Memo.Credential,
-		Logger:     n.log,
+		Region:    n.home.Identity.Region,
+		Raft:      n.roster.RaftPeers,
+		Client:    n.roster.IsClient,
+		Ended:     n.roster.Ended,
+		Behind:    func() bool { return !n.running.Load() || n.NotReady() != "" },
+		Foreign:   n.foreignVoters,
+		NoRaft:    func() bool { return !n.runsRaft() },
+		Member:    n.admission.Member,
+		Directory: n.cfg.Memo.Directory,
+		Logger:    n.log,
 	})
 
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{
@@ -234,11 +238,10 @@ func (n *Node) loadDocument(ctx context.Context) error {
 		}
 
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
-			Addresses:  n.cfg.Join,
-			Region:     n.home.Identity.Region,
-			Pin:        n.cfg.Pin,
-			Invitation: n.home.Invitation,
-			Logger:     n.log,
+			Addresses: n.cfg.Join,
+			Region:    n.home.Identity.Region,
+			Pin:       n.cfg.Pin,
+			Logger:    n.log,
 		})
 		if err != nil {
 			return err
@@ -292,28 +295,19 @@ func (n *Node) startKeeper() error {
 
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
-		BookPath:   n.cfg.Env.BookPath(n.home),
-		Bootstrap:  n.cfg.Join,
-		Invitation: n.home.Invitation,
-		Inviter:    n.invite,
-		Voters:     n.source.Answer,
-		Histories:  n.keeper,
-		Standby:    n.isStandby,
-		Logger:     n.log,
+		BookPath:     n.cfg.Env.BookPath(n.home),
+		Bootstrap:    n.cfg.Join,
+		Applications: n.answerApplicant,
+		Voters:       n.source.Answer,
+		Histories:    n.keeper,
+		Standby:      n.isStandby,
+		Logger:       n.log,
 	})
 	if err != nil {
 		return err
 	}
 	n.closers.Add(n.peers.Close)
 	return nil
-}
-
-// invite implements [p2p.Inviter]. The peer manager starts before the parts that the inviter needs.
-func (n *Node) invite(ctx context.Context, from p2p.Applicant) (p2p.Invitation, error) {
-	if !n.running.Load() {
-		return p2p.Invitation{}, errors.New("the node is starting")
-	}
-	return n.inviter.Invite(ctx, from)
 }
 
 func (n *Node) startStatus() error {

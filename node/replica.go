@@ -329,6 +329,7 @@ func (n *Node) refreshPeers() time.Duration {
 	changed := n.newVoters.Swap(false)
 	n.keeper.Expect(n.home.Identity.Region, n.roster.Refresh())
 	n.peers.DisconnectRetired()
+	n.recheckMembers()
 	if changed {
 		n.peers.VotersChanged()
 	}

@@ -91,7 +91,6 @@ func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.close = s.Set(o.machine)
 	o.reportDocument()
 	s.node.restoreCertificate()
-	s.node.peers.AdmitStored()
 	s.node.onAdvance(size, true)
 	return o
 }

@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -129,7 +131,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	}
 
 	nodes[2] = startNode(t, dir)
-	nodes = append(nodes, startNode(t, memberHome(t, fed), nodes[0].Addresses()...))
+	nodes = append(nodes, startNode(t, memberHome(t, fed, nodes[0]), nodes[0].Addresses()...))
 	defer func() {
 		for _, n := range nodes {
 			closeNode(t, n)
@@ -151,19 +153,21 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 }
 
 // memberHome returns the home of a new member of region a.
-func memberHome(t *testing.T, fed *fsmtest.Federation) string {
+func memberHome(t *testing.T, fed *fsmtest.Federation, voter *Node) string {
 	t.Helper()
 	dir, key := t.TempDir(), fsmtest.Key("member")
-	inv, err1 := p2p.SignInvitation(p2p.Invitation{
-		Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-	}, fed.Operators["a"])
-	identity, err2 := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
-	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, home.FileNodeKey)))
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key.Public()}}}
+	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
+	check.Eventually(t, check.Patience, "the region admits the member", func() bool {
+		decided, err := voter.Submit(t.Context(), [][]byte{proof.Canonical()})
+		return err == nil && decided[0].Receipt.Accepted()
+	})
+
+	identity, err := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
+	err = errors.Join(err, key.Save(filepath.Join(dir, home.FileNodeKey)))
 	for name, text := range map[string][]byte{
-		home.FileNode:       identity,
-		home.FileDocument:   fed.Document.Canonical(),
-		home.FileInvitation: inv.Canonical(),
+		home.FileNode:     identity,
+		home.FileDocument: fed.Document.Canonical(),
 	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}

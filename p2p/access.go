@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,7 +21,7 @@ type Role uint8
 
 // The roles, from least to most.
 const (
-	Stranger Role = iota // unknown or retired, or its invitation has expired
+	Stranger Role = iota // unknown or retired, or its access has ended
 	Client               // a registered agent or a login of this region; not a node
 	Foreign              // a voter of another region, by the federation document or by that region's ledger
 	Member               // a node of this region without a vote: invited, a Raft non-voter, or only in the document
@@ -39,15 +38,14 @@ func (r Role) String() string {
 
 // Reasons why a peer may not use a protocol. [Access.Allow] wraps them in [ErrRefused].
 var (
-	ErrRefused           = errors.New("refused")
-	ErrUnknownProtocol   = errors.New("unknown protocol")
-	ErrStranger          = errors.New("the peer is neither in the federation document nor invited")
-	ErrInvitationExpired = errors.New("the peer's invitation has expired")
-	ErrRetired           = errors.New("the node was removed from its region's voters")
-	ErrClient            = errors.New("an agent's key may only submit proofs and use the HTTP interface")
-	ErrForeignRegion     = errors.New("the peer belongs to another region")
-	ErrOwnRegion         = errors.New("the protocol is for other regions, and the peer belongs to this one")
-	ErrNotVoter          = errors.New("the peer is not a current voter of this region")
+	ErrRefused         = errors.New("refused")
+	ErrUnknownProtocol = errors.New("unknown protocol")
+	ErrStranger        = errors.New("the peer is neither in the federation document nor invited")
+	ErrRetired         = errors.New("the node was removed from its region's voters")
+	ErrClient          = errors.New("an agent's key may only submit proofs and use the HTTP interface")
+	ErrForeignRegion   = errors.New("the peer belongs to another region")
+	ErrOwnRegion       = errors.New("the protocol is for other regions, and the peer belongs to this one")
+	ErrNotVoter        = errors.New("the peer is not a current voter of this region")
 )
 
 // Rule lists the roles that may open streams of a protocol to a node.
@@ -80,7 +78,7 @@ func Rules() []Rule {
 		},
 		{
 			ProtocolJoin, Roles(),
-			"a new node needs the federation document, and may ask for an invitation; a laptop asks who votes; " +
+			"a new node needs the federation document, and may use an invitation; a laptop asks who votes; " +
 				"strangers get only that, at a low rate",
 		},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
@@ -142,13 +140,11 @@ type AccessConfig struct {
 	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
 	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
-	// InLedger reports whether the region's ledger confirms an invitation that names a join token. Nil: it confirms
-	// none.
-	InLedger func(inv Invitation) bool
+	// Member returns when the membership that the ledger gives a peer ends; zero means never. The error is [ErrStranger]
+	// if the ledger has no such member, and otherwise says why it has ended. It must not block. Nil: there are none.
+	Member func(p peer.ID) (until time.Time, err error)
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
-	// Credential is [NewCredential], or a version that shares credentials between nodes in one process.
-	Credential func(text []byte, d *federation.Document) (*Credential, error)
 	// NoRaft reports whether this node runs no Raft. It then does not learn whom other regions have removed, and gives
 	// their voters no entries and patterns. Nil: it runs Raft.
 	NoRaft func() bool
@@ -169,14 +165,11 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	if c.Foreign == nil {
 		c.Foreign = func() map[peer.ID]ForeignVoter { return nil }
 	}
-	if c.InLedger == nil {
-		c.InLedger = func(Invitation) bool { return false }
+	if c.Member == nil {
+		c.Member = func(peer.ID) (time.Time, error) { return time.Time{}, ErrStranger }
 	}
 	if c.Directory == nil {
 		c.Directory = NewDirectory
-	}
-	if c.Credential == nil {
-		c.Credential = NewCredential
 	}
 
 	c.Logger = cmp.Or(c.Logger, slog.Default())
@@ -184,19 +177,19 @@ func (c AccessConfig) withDefaults() AccessConfig {
 }
 
 // Access decides who may use which protocol with this node. It uses the federation document, the Raft configuration and
-// the ledgers of other regions. Nodes that appear in none of them need an [Invitation]. Its methods are safe for
-// concurrent use.
+// the ledgers. Its methods are safe for concurrent use.
 type Access struct {
 	cfg    AccessConfig
 	rules  []Rule
 	home   []string                  // this region
 	listed atomic.Pointer[Directory] // nil before the first document
 
+	admitting sync.Mutex // held from reading the ledger until storing the answer; before mu
+
 	mu         sync.Mutex
-	admitted   map[peer.ID]*Credential   // at most AdmissionsMax
-	admissions uint64                    // counts the changes of admitted
-	own        *ownRegion                // cache; nil before the first use
-	awaited    map[peer.ID]chan struct{} // closed when the stranger is admitted; at most awaitedMax
+	admitted   map[peer.ID]time.Time // remembered members, with their ends; at most AdmissionsMax
+	admissions uint64                // counts the changes of admitted
+	own        *ownRegion            // cache; nil before the first use
 
 	changes map[string]VoterChanges // by region; under mu
 	refused refusalLog
@@ -209,16 +202,14 @@ func NewAccess(cfg AccessConfig) *Access {
 		cfg:      cfg.withDefaults(),
 		rules:    Rules(),
 		home:     []string{cfg.Region},
-		admitted: make(map[peer.ID]*Credential),
-		awaited:  make(map[peer.ID]chan struct{}),
+		admitted: make(map[peer.ID]time.Time),
 	}
 }
 
 // Region returns this node's region.
 func (a *Access) Region() string { return a.cfg.Region }
 
-// SetDocument replaces the document, which the caller must not change afterward. Invitations by operators that the new
-// document doesn't list end, and so do those of retired keys.
+// SetDocument replaces the document, which the caller must not change afterward.
 func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
 		return fmt.Errorf("access: federation document %q version %d has no region %q", d.Name, d.Version, a.cfg.Region)
@@ -226,8 +217,6 @@ func (a *Access) SetDocument(d *federation.Document) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.listed.Store(a.directory(d))
-	maps.DeleteFunc(a.admitted, func(_ peer.ID, c *Credential) bool { return c.Invitation.checkDocument(d) != nil })
-	a.admissions++
 	return nil
 }
 
@@ -241,37 +230,31 @@ func (a *Access) Document() *federation.Document {
 
 // Role returns the current role of a peer.
 func (a *Access) Role(p peer.ID) Role {
-	role, _ := a.role(p)
-	return role
-}
-
-// role also reports whether the peer is a stranger because its invitation expired.
-func (a *Access) role(p peer.ID) (role Role, expired bool) {
 	listed := a.listed.Load()
 
 	raft, known := a.cfg.Raft()
 	if role := a.roleOf(p, listed, raft, known); role != Stranger {
-		return role, false
+		return role
 	}
 
 	// A region retires a key only for itself. If another region lists it, it is still a voter there.
 	if listed.retiredBy(p, a.cfg.Region) && len(a.claims(p)) == 0 {
-		return Stranger, false
+		return Stranger
 	}
 
-	a.mu.Lock()
-	credential, ok := a.admitted[p]
-	a.mu.Unlock()
-	if ok && time.Now().Before(credential.expires) {
-		return Member, false
+	if a.remembers(p) {
+		return Member
 	}
 	if len(a.claims(p)) > 0 {
-		return Foreign, false
+		return Foreign
+	}
+	if _, err := a.cfg.Member(p); err == nil {
+		return Member
 	}
 	if a.cfg.Client(p) {
-		return Client, false
+		return Client
 	}
-	return Stranger, ok
+	return Stranger
 }
 
 // Place is the role of a peer and its region.
@@ -337,7 +320,7 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 		return ErrUnknownProtocol
 	}
 
-	role, expired := a.role(p)
+	role := a.Role(p)
 	switch {
 	case role == Foreign && (proto == ProtocolEntries || proto == ProtocolPatterns) && a.cfg.NoRaft():
 		return ErrForeignRegion
@@ -351,8 +334,6 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 		return nil
 	case a.retired(p):
 		return ErrRetired
-	case expired:
-		return ErrInvitationExpired
 	case role == Stranger:
 		return ErrStranger
 	case role == Client:

@@ -13,7 +13,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
@@ -61,13 +60,7 @@ func (c *cast) access(t *testing.T, logger *slog.Logger) *Access {
 	}, c.fed.Document)
 
 	for label, lifetime := range map[string]time.Duration{"member": time.Hour, "late": time.Minute} {
-		key := fsmtest.Key(label)
-		text := invite(t, c.fed, "a", key, func(inv *Invitation) {
-			inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli()
-		})
-		if _, err := a.Admit(idOf(t, key), text); err != nil {
-			t.Fatal(err)
-		}
+		remember(a, idOf(t, fsmtest.Key(label)), lifetime)
 	}
 
 	return a
@@ -98,7 +91,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			"invited member": {
 				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
-			"member, invitation expired":     {Stranger, "join", ErrInvitationExpired},
+			"member, invitation expired":     {Stranger, "join", ErrStranger},
 			"listed voter of another region": {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
 			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
 			"registered agent":               {Client, "join submit http", ErrClient},
@@ -175,72 +168,9 @@ func TestAccessWithoutDocument(t *testing.T) {
 		}
 	}
 
-	if _, err := a.Admit(c.peers["invited member"], invite(t, c.fed, "a", fsmtest.Key("member"))); !errors.Is(err, ErrInvitation) {
-		t.Errorf("admitted without a document to check by: %v", err)
-	}
 	if err := newAccess(t, "nowhere", nil).SetDocument(c.fed.Document); err == nil {
 		t.Error("a document without the own region was taken")
 	}
-}
-
-func TestAccessNewDocumentDropsAdmissions(t *testing.T) {
-	c := newCast(t)
-	a := c.access(t, nil)
-	member := c.peers["invited member"]
-	next := fsmtest.New(2, 3, fsmtest.Later(2)).Document
-	if err := a.SetDocument(next); err != nil {
-		t.Fatal(err)
-	}
-	if a.Role(member) != Member {
-		t.Error("a document with the same operator dropped the member")
-	}
-
-	next = fsmtest.New(2, 3, func(d *federation.Document) {
-		fsmtest.Later(3)(d)
-		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
-	}).Document
-	if err := a.SetDocument(next); err != nil {
-		t.Fatal(err)
-	}
-	if a.Role(member) != Stranger {
-		t.Error("the member outlived the operator who invited it")
-	}
-}
-
-func TestAccessAdmissionsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t)
-		a := newAccess(t, "a", c.fed.Document)
-		admit := func(i int, lifetime time.Duration) error {
-			key := fsmtest.Key(fmt.Sprint("member-", i))
-			_, err := a.Admit(idOf(t, key), invite(t, c.fed, "a", key, func(inv *Invitation) {
-				inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli()
-			}))
-			return err
-		}
-
-		for i := range AdmissionsMax {
-			lifetime := time.Hour
-			if i == 0 {
-				lifetime = time.Minute
-			}
-			if err := admit(i, lifetime); err != nil {
-				t.Fatalf("member %d: %v", i, err)
-			}
-		}
-
-		if err := admit(AdmissionsMax, time.Hour); !errors.Is(err, ErrAdmissionsFull) {
-			t.Fatalf("one above the limit: %v", err)
-		}
-		if err := admit(1, 2*time.Hour); err != nil {
-			t.Fatalf("a known member could not renew: %v", err)
-		}
-
-		elapse(time.Minute)
-		if err := admit(AdmissionsMax, time.Hour); err != nil {
-			t.Fatalf("after one expired: %v", err)
-		}
-	})
 }
 
 func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {

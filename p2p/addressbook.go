@@ -29,7 +29,7 @@ const (
 	peerIDTextMax = 128
 )
 
-// AddressBook stores the known addresses of nodes, and the invitations of members. With a file it survives restarts.
+// AddressBook stores the known addresses of nodes. With a file it survives restarts.
 // Its content is a hint: a peer proves its identity when it connects. Its methods are safe for concurrent use.
 type AddressBook struct {
 	path string // "" keeps the book in memory
@@ -40,9 +40,8 @@ type AddressBook struct {
 }
 
 type bookEntry struct {
-	addresses  []string  // best first, at most AddressesMax
-	seen       time.Time // when it was last connected or mentioned by others
-	invitation []byte    // canonical; nil unless the peer was admitted by one
+	addresses []string  // best first, at most AddressesMax
+	seen      time.Time // when it was last connected or mentioned by others
 }
 
 // OpenAddressBook reads the book from a file, or creates one in memory if path is "". If the file is missing or
@@ -74,17 +73,14 @@ func (b *AddressBook) load() error {
 
 // bookPeer is an entry in the file.
 type bookPeer struct {
-	id, invitation string
-	addresses      []string
-	seenMillis     int64
+	id         string
+	addresses  []string
+	seenMillis int64
 }
 
 func (p *bookPeer) fields(m *pci.Fields) {
 	m.Texts("addresses", &p.addresses, AddressesMax, AddressBytesMax)
 	m.Text("id", &p.id, peerIDTextMax)
-	if p.invitation != "" || m.Has("invitation") {
-		m.Text("invitation", &p.invitation, InvitationBytesMax)
-	}
 	m.Int("seen_ms", &p.seenMillis)
 }
 
@@ -115,7 +111,7 @@ func (b *AddressBook) parse(data []byte) error {
 		if err != nil {
 			return err
 		}
-		b.peers[id] = bookEntry{usable(p.addresses, nil), time.UnixMilli(p.seenMillis), []byte(p.invitation)}
+		b.peers[id] = bookEntry{usable(p.addresses, nil), time.UnixMilli(p.seenMillis)}
 	}
 
 	return nil
@@ -127,7 +123,7 @@ func (b *AddressBook) encode() []byte {
 	var peers []bookPeer
 	for _, id := range slices.Sorted(maps.Keys(b.peers)) {
 		e := b.peers[id]
-		peers = append(peers, bookPeer{id.String(), string(e.invitation), e.addresses, e.seen.UnixMilli()})
+		peers = append(peers, bookPeer{id.String(), e.addresses, e.seen.UnixMilli()})
 	}
 	b.dirty = false
 	return pci.AppendObject(nil, func(m *pci.Fields) { bookFields(m, &peers) })
@@ -203,25 +199,6 @@ func (b *AddressBook) entry(p peer.ID) bookEntry {
 	return e
 }
 
-// Invited stores the invitation that admitted a member. The caller must not change it afterward.
-func (b *AddressBook) Invited(p peer.ID, invitation []byte) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	e := b.entry(p)
-	if string(e.invitation) == string(invitation) {
-		return
-	}
-
-	e.invitation = invitation
-	if e.seen.IsZero() {
-		e.seen = time.Now()
-	}
-
-	b.peers[p] = e
-	b.dirty = true
-}
-
 // Forget removes a peer.
 func (b *AddressBook) Forget(p peer.ID) {
 	b.mu.Lock()
@@ -240,19 +217,6 @@ func (b *AddressBook) addressTexts(p peer.ID) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.peers[p].addresses
-}
-
-// Invitations returns all stored invitations by peer.
-func (b *AddressBook) Invitations() map[peer.ID][]byte {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	out := make(map[peer.ID][]byte)
-	for id, e := range b.peers {
-		if len(e.invitation) > 0 {
-			out[id] = e.invitation
-		}
-	}
-	return out
 }
 
 // Peers returns all peers in the book, sorted.

@@ -34,7 +34,7 @@ func TestBookRemembers(t *testing.T) {
 		t.Error("hearsay was not taken")
 	}
 
-	b.Invited(q, []byte(`{"x":"ü"}`))
+	b.Confirm(q, texts([]ma.Multiaddr{addr(4)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
 	}
@@ -42,9 +42,6 @@ func TestBookRemembers(t *testing.T) {
 	again := OpenAddressBook(path, quiet())
 	if got := fmt.Sprint(again.Addresses(p)); got != fmt.Sprint([]ma.Multiaddr{addr(2), addr(1), addr(3)}) {
 		t.Errorf("addresses %s: want what the peer told last, what it told before, hearsay", got)
-	}
-	if got := again.Invitations(); len(got) != 1 || string(got[q]) != `{"x":"ü"}` {
-		t.Errorf("invitations %q", got)
 	}
 	if !bytes.Equal(again.encode(), b.encode()) {
 		t.Error("it is written otherwise after it was read")
@@ -85,7 +82,6 @@ func TestBookIsBounded(t *testing.T) {
 			}
 
 			b.Confirm(id, texts(addrs))
-			b.Invited(id, bytes.Repeat([]byte("i"), 1024))
 			elapse(time.Millisecond)
 		}
 
@@ -239,7 +235,6 @@ func FuzzBook(f *testing.F) {
 	b := OpenAddressBook("", quiet())
 	id := PeerID(fsmtest.Key("p").Public())
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
-	b.Invited(id, []byte("{}"))
 	f.Add(b.encode())
 	f.Add([]byte(`{"peers":[],"v":1}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

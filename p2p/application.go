@@ -3,9 +3,13 @@ package p2p
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	ma "github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/bizra/bizra/fsm/grant"
 )
@@ -53,4 +57,30 @@ func Apply(ctx context.Context, h host.Host, p peer.ID, asked Application) (Answ
 	answer.Standing.Name = printable(truncate(answer.Standing.Name, faultDetailBytesMax))
 	answer.Standing.Owner = printable(truncate(answer.Standing.Owner, faultDetailBytesMax))
 	return answer, nil
+}
+
+// Applicant is a peer with its application.
+type Applicant struct {
+	Application
+
+	ID       peer.ID
+	Loopback bool // it is connected only through this machine's loopback interface
+}
+
+// answer passes an application on to the node.
+func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked Application) (*joinResponse, error) {
+	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
+	conns := j.host.Network().ConnsToPeer(caller)
+	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
+
+	answer, err := j.applications(ctx, Applicant{Application: asked, ID: caller, Loopback: len(conns) > 0 && !remote})
+	return &joinResponse{Answer: &answer}, err
+}
+
+// OnLoopback reports whether all multiaddrs are addresses of the loopback interface.
+func OnLoopback(addresses []string) bool {
+	return !slices.ContainsFunc(addresses, func(text string) bool {
+		m, err := ma.NewMultiaddr(text)
+		return err != nil || !manet.IsIPLoopback(m)
+	})
 }

@@ -20,9 +20,8 @@ import (
 
 // Fault codes of this package. Protocols may add their own.
 const (
-	FaultInternal   = "internal"   // the handler failed; the reason is in the peer's log
-	FaultTimeout    = "timeout"    // the handler took too long
-	FaultInvitation = "invitation" // the invitation was rejected; the detail has the reason
+	FaultInternal = "internal" // the handler failed; the reason is in the peer's log
+	FaultTimeout  = "timeout"  // the handler took too long
 )
 
 const (

@@ -107,7 +107,7 @@ func (l *ClientLimiter) sweep() time.Duration {
 
 		perSite[c.site]--
 
-		// With open registration, a member is a client until it shows its invitation. If it has done so, it only leaves
+		// With open registration, a member is a client until the ledger shows it. After that, it only leaves
 		// the list.
 		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--

@@ -87,9 +87,7 @@ func (c *crowd) has(hosts ...host.Host) bool {
 
 func (c *crowd) member(name, address string) host.Host {
 	c.t.Helper()
-	if _, err := c.access.Admit(idOf(c.t, fsmtest.Key(name)), invite(c.t, c.fed, "a", fsmtest.Key(name))); err != nil {
-		c.t.Fatal(err)
-	}
+	remember(c.access, idOf(c.t, fsmtest.Key(name)), time.Hour)
 	return c.arrive(name, address, false)
 }
 
@@ -138,9 +136,7 @@ func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 		c, places := newCrowd(t), defaultHostLimits().withClients()
 		const office = "/ip4/192.0.2.1/tcp/1"
 		nodes := []host.Host{c.arrive("late-invitation", "", false)} // the oldest idle client, until it shows that it is a member
-		if _, err := c.access.Admit(nodes[0].ID(), invite(t, c.fed, "a", fsmtest.Key("late-invitation"))); err != nil {
-			t.Fatal(err)
-		}
+		remember(c.access, nodes[0].ID(), time.Hour)
 
 		elapse(clientGrace)
 		for i := range 2 * clientConnsMax {

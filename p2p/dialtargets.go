@@ -115,14 +115,14 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	others := rendezvousOrder(self, rotated[memberNeighbors:])
 	const keep = membersRemembered - memberNeighbors
 
-	// With these bounds, wouldForget can turn down a new member before its invitation is verified.
+	// With these bounds, wouldForget can turn down a new member before the ledger is asked.
 	t.full = true
 	t.lastFollower = rotated[memberNeighbors-1]
 	t.weightMax = weight(self, others[keep-1])
 
 	for _, id := range others[keep:] {
-		if _, invited := k.access.Invited(id); invited && !k.network.connected(id) {
-			k.access.Dismiss(id)
+		if k.access.remembers(id) && !k.network.connected(id) {
+			k.access.dismiss(id)
 			k.book.Forget(id)
 			members = slices.DeleteFunc(members, func(p peer.ID) bool { return p == id })
 		}

@@ -167,8 +167,8 @@ func FuzzJoinMessages(f *testing.F) {
 		joinRequest{Region: "a", Addresses: []string{"/ip4/1.2.3.4/tcp/1"}},
 		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}},
 		reply{Code: "busy"},
-		joinRequest{Region: "a", Apply: true, Proof: []byte("{}")},
-		joinResponse{Region: "a", Invitation: []byte("{}")},
+		joinRequest{Application: &Application{Proof: []byte("{}")}},
+		joinResponse{Answer: &Answer{Refusal: "no"}},
 	} {
 		b, err := Marshal(m)
 		if err != nil {

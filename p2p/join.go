@@ -35,12 +35,11 @@ const (
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
-	Addresses  []string  // of any nodes of the federation, with /p2p/ID
-	Region     string    // this node's region; "" takes the region of the peer that answers
-	Pin        *[32]byte // digest that the document must have; may be nil
-	Invitation []byte    // if the document does not list this node
-	Once       bool      // ask each peer only once, because a person waits
-	Logger     *slog.Logger
+	Addresses []string  // of any nodes of the federation, with /p2p/ID
+	Region    string    // this node's region; "" takes the region of the peer that answers
+	Pin       *[32]byte // digest that the document must have; may be nil
+	Once      bool      // ask each peer only once, because a person waits
+	Logger    *slog.Logger
 }
 
 // Joined is the result of [Join].
@@ -108,8 +107,7 @@ func join(
 
 // mayPass reports whether the peer may give another answer next time.
 func mayPass(err error) bool {
-	fault, _ := errors.AsType[*Fault](err)
-	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument) && (fault == nil || fault.Code != FaultInvitation)
+	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument)
 }
 
 // joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the
@@ -155,7 +153,7 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 		return nil, err
 	}
 
-	request := joinRequest{Region: cfg.Region, Invitation: cfg.Invitation, Addresses: OwnAddresses(h)}
+	request := joinRequest{Region: cfg.Region, Addresses: OwnAddresses(h)}
 	var response joinResponse
 	if err := CallLimit(ctx, h, target.ID, ProtocolJoin, JoinResponseBytesMax, &request, &response); err != nil {
 		return nil, err

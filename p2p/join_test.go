@@ -16,7 +16,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -111,11 +110,12 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			})
 			var silent atomic.Int32
 			member := newHostWith(t, Config{Key: fsmtest.Key("member"), Listen: []string{onTCP, onQUIC}})
+			remember(r.accesses[0], member.ID(), time.Hour)
 			pin := fed.Document.Digest()
 			began := time.Now()
 			joined, err := Join(t.Context(), member, JoinConfig{
 				Addresses: []string{deadAddress(t), silentAddress(t, &silent), multiaddr(r.hosts[0])},
-				Region:    "a", Pin: &pin, Invitation: invite(t, fed, "a", fsmtest.Key("member")), Logger: quiet(),
+				Region:    "a", Pin: &pin, Logger: quiet(),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -204,16 +204,10 @@ func TestJoinRefused(t *testing.T) {
 
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
-	other := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
 	r := newRegion(t, "a", fed, onTCP)
 	memberKey := fsmtest.Key("member")
 	member := newHost(t, memberKey)
 	wrong := [32]byte{1}
-	expired := invite(t, fed, "a", memberKey, func(inv *Invitation) { inv.ExpiresMillis = 1 })
-	byOther, err := SignInvitation(Invitation{Federation: "test", Region: "a", Node: memberKey.Public(), ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["b"])
-	if err != nil {
-		t.Fatal(err)
-	}
 
 	cases := map[string]struct {
 		cfg  JoinConfig
@@ -222,23 +216,6 @@ func TestJoinRefused(t *testing.T) {
 	}{
 		"another document than pinned":     {JoinConfig{Region: "a", Pin: &wrong}, ErrPin, "pin is 01"},
 		"a region that the document lacks": {JoinConfig{Region: "z"}, ErrDocument, `no region "z"`},
-		"an expired invitation":            {JoinConfig{Region: "a", Invitation: expired}, nil, "expired at"},
-		"an invitation by another region": {
-			JoinConfig{Region: "a", Invitation: byOther.Canonical()},
-			nil,
-			"not an operator",
-		},
-		"an invitation of another federation": {
-			JoinConfig{Region: "a", Invitation: invite(t, other, "a", memberKey)},
-			nil,
-			"federation",
-		},
-		"an invitation of another node": {
-			JoinConfig{Region: "a", Invitation: invite(t, fed, "a", fsmtest.Key("else"))},
-			nil,
-			"names node",
-		},
-		"garbage for an invitation": {JoinConfig{Region: "a", Invitation: []byte("{")}, nil, "invitation"},
 	}
 
 	for name, c := range cases {
@@ -265,7 +242,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	// A member invited by region a joins through region b. It gets the document, but no more than any stranger.
 	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("member")), JoinConfig{
 		Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
-		Invitation: invite(t, fed, "a", fsmtest.Key("member")), Logger: quiet(),
+		Logger: quiet(),
 	})
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
 		t.Errorf("joining returned %+v, %v; want a stranger without peers", joined, err)
@@ -416,7 +393,7 @@ func TestJoinStaggersInVirtualTime(t *testing.T) {
 func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := JoinConfig{Region: "a", Logger: quiet()}
-		final := fmt.Errorf("call: %w", &Fault{Code: FaultInvitation, Detail: "no"})
+		final := fmt.Errorf("call: %w", ErrPin)
 		var asked atomic.Int32
 		_, err := join(t.Context(), cfg, fakeTargets(2), func(context.Context, peer.AddrInfo) (*Joined, error) {
 			asked.Add(1)

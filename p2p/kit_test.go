@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -161,29 +162,6 @@ func idOf(t *testing.T, key *pci.PrivateKey) peer.ID {
 	return id
 }
 
-// invite returns an invitation by the region's operator. It is valid for an hour.
-func invite(
-	t *testing.T, fed *fsmtest.Federation, region string, node *pci.PrivateKey, change ...func(*Invitation),
-) []byte {
-	t.Helper()
-	inv := Invitation{
-		Federation:    fed.Document.Name,
-		Region:        region,
-		Node:          node.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-	}
-
-	for _, c := range change {
-		c(&inv)
-	}
-
-	inv, err := SignInvitation(inv, fed.Operators[region])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return inv.Canonical()
-}
-
 func closing(t *testing.T, c io.Closer) {
 	t.Cleanup(func() {
 		if err := c.Close(); err != nil {
@@ -206,3 +184,27 @@ func fastTiming(change ...func(*timing)) *timing {
 
 // elapse advances virtual time. It works only inside a synctest bubble.
 func elapse(d time.Duration) { <-time.After(d) }
+
+// membersOf returns an [AccessConfig.Member] for a ledger that has these members.
+func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
+	return func(id peer.ID) (time.Time, error) {
+		if !slices.Contains(ids, id) {
+			return time.Time{}, ErrStranger
+		}
+		return time.Time{}, nil
+	}
+}
+
+// withMembers returns the access rules of region a, whose ledger has these members.
+func withMembers(t *testing.T, fed *fsmtest.Federation, ids ...peer.ID) *Access {
+	t.Helper()
+	return newAccessWith(t, AccessConfig{Region: "a", Member: membersOf(ids...)}, fed.Document)
+}
+
+// remember makes a peer a member for some time, as if the ledger had said so.
+func remember(a *Access, id peer.ID, lifetime time.Duration) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.admitted[id] = time.Now().Add(lifetime)
+	a.admissions++
+}

@@ -47,38 +47,6 @@ func TestAHostHasRoomForALargeRegion(t *testing.T) {
 	}
 }
 
-func TestOnlyUninvitedStrangersUseUpTheRate(t *testing.T) {
-	const callers = 200
-	for name, c := range map[string]struct {
-		invitedBy string
-		limited   bool
-	}{
-		"valid invitations":             {"a", false},
-		"invitations of another region": {"b", true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				fed, addHost := fsmtest.New(2, 1), hostsInMemory(t)
-				voter := addHost(fed.Nodes["a"][0])
-				manager := newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{})
-
-				for i := range callers {
-					key := fsmtest.Key(fmt.Sprint("member-", i))
-					caller := addHost(key)
-					connect(t, caller, voter)
-					request := &joinRequest{Region: "a", Invitation: invite(t, fed, c.invitedBy, key), NoDocument: true}
-					_ = Call(t.Context(), caller, voter.ID(), ProtocolJoin, request, &joinResponse{})
-				}
-
-				busy := manager.server.Stats().Busy
-				if (busy > 0) != c.limited {
-					t.Errorf("%d of %d callers were turned away; want some: %v", busy, callers, c.limited)
-				}
-			})
-		})
-	}
-}
-
 func TestAMemberClosesSurplusConnections(t *testing.T) {
 	for name, c := range map[string]struct {
 		stream        protocol.ID // stays open to the second voter

@@ -16,7 +16,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
-	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -40,10 +39,10 @@ const (
 
 // PeerManagerConfig configures a [PeerManager].
 type PeerManagerConfig struct {
-	BookPath   string   // file of the address book; "" keeps it in memory
-	Bootstrap  []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
-	Invitation []byte   // shown to every peer, if the federation document does not list this node
-	Inviter    Inviter  // answers nodes that ask for an invitation; nil refuses them
+	BookPath  string   // file of the address book; "" keeps it in memory
+	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
+	// Applications answers peers that ask about their own access. It may be nil.
+	Applications func(context.Context, Applicant) (Answer, error)
 	// Voters tells clients who votes. It may be nil.
 	Voters VoterSource
 	// Histories learns of voters that the document does not list. It may be nil.
@@ -90,8 +89,8 @@ func (t *timing) redial(failures int) time.Duration {
 // other region. It exchanges addresses with connected peers, stores them in an address book, closes dead connections,
 // and serves the join protocol.
 //
-// Its first exchange on a connection is the handshake. It shows this node's invitation, so a peer may treat
-// this node as a stranger until then.
+// Its first exchange on a connection is the handshake. It is repeated while a peer of this region refuses this node,
+// because that peer's ledger may be behind.
 type PeerManager struct {
 	host    host.Host
 	access  *Access
@@ -113,7 +112,10 @@ type PeerManager struct {
 	stale      atomic.Bool   // new addresses arrived since targets was computed
 	news       atomic.Bool   // new addresses arrived since the last exchange was scheduled
 
+	grantsVersion atomic.Int64 // at the last call of RecheckMembers
+
 	mu        sync.Mutex
+	refusal   string // see Refusal
 	bootstrap map[peer.ID][]ma.Multiaddr
 	targets   *dialTargets           // nil before the first run of startDue
 	peers     map[peer.ID]*peerState // wanted peers, and candidates whose failed dials must be remembered
@@ -143,11 +145,6 @@ func (s *peerState) ready() bool { return !s.handshakeAt.IsZero() }
 
 // NewPeerManager starts a peer manager. It serves [ProtocolJoin] on the host.
 func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager, error) {
-	if len(cfg.Invitation) > InvitationBytesMax {
-		return nil, fmt.Errorf("the invitation has %d bytes, and at most %d are allowed",
-			len(cfg.Invitation), InvitationBytesMax)
-	}
-
 	k := newPeerManager(a, cfg, hostNetwork{h})
 	k.host = h
 	if err := k.setBootstrap(cfg.Bootstrap); err != nil {
@@ -157,7 +154,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 
 	join := &joinServer{
 		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress, histories: k.cfg.Histories,
-		inviter: cfg.Inviter, voters: cfg.Voters, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst),
+		voters: cfg.Voters, applications: cfg.Applications,
 	}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
@@ -203,20 +200,18 @@ func (k *PeerManager) setBootstrap(addresses []string) error {
 }
 
 // Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record
-// names: by the document, by Raft's configuration, by a ledger, or by their invitation.
+// names: by the document, by Raft's configuration, or by a ledger.
 func (k *PeerManager) Learn(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
 		if err != nil || id == k.network.self() {
 			continue
 		}
-		if len(r.Invitation) > 0 && r.Region == k.access.Region() {
+		if r.Role == Member.String() && r.Region == k.access.Region() {
 			if k.wouldForget(id) {
-				continue // checked first because verifying a signature is expensive
+				continue
 			}
-			if inv, err := k.access.Admit(id, r.Invitation); err == nil {
-				k.book.Invited(id, inv.Canonical())
-			}
+			_ = k.access.meet(id) // its place shows the result
 		}
 
 		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
@@ -292,19 +287,8 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 	k.wake()
 }
 
-// AdmitStored admits the members in the address book. A node calls it again when it has opened its ledger, which
-// confirms their tokens.
-func (k *PeerManager) AdmitStored() {
-	for id, inv := range k.book.Invitations() {
-		if _, err := k.access.Admit(id, inv); err != nil {
-			k.cfg.Logger.Debug("stored invitation is not valid", "peer", id, "error", err)
-		}
-	}
-}
-
 // begin starts the periodic work.
 func (k *PeerManager) begin() {
-	k.AdmitStored()
 	var saved time.Time
 	k.upkeep.Start(0, func() time.Duration {
 		wait := k.startDue()
@@ -391,6 +375,8 @@ func (k *PeerManager) startDue() time.Duration {
 		case now.Sub(state.lastPing) >= k.timing.ping:
 			state.lastPing = now
 			k.start(id, state, k.exchanges, k.ping)
+		case !state.ready():
+			due = earlier(due, state.nextHandshake)
 		default:
 			due = earlier(due, state.lastPing.Add(k.timing.ping))
 		}
@@ -492,7 +478,6 @@ func (k *PeerManager) exchange(id peer.ID) error {
 
 	request := &joinRequest{
 		Region:     k.access.Region(),
-		Invitation: k.cfg.Invitation,
 		Addresses:  k.network.addresses(),
 		NoDocument: true,
 		History:    k.cfg.Histories.Summary(),
@@ -518,12 +503,24 @@ func (k *PeerManager) exchange(id peer.ID) error {
 	}
 
 	k.Learn(others)
-
-	// A peer that has just been shown a history needs a moment to verify it.
-	if response.Role == Stranger.String() && request.History == nil {
-		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, "+
-			"has another federation document, or rejected the invitation", "peer", id)
+	refusal := printable(truncate(response.Refusal, reasonBytesMax))
+	role := k.access.Role(id)
+	if role == Voter {
+		k.keepForLater(others)
+		k.setRefusal(refusal)
 	}
+
+	// A member that is still catching up knows no other member. A peer that has just been shown a history needs
+	// a moment to verify it.
+	if response.Role == Stranger.String() && role != Member && request.History == nil {
+		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id,
+			"reason", cmp.Or(refusal, "it belongs to another federation, or has another federation document"))
+	}
+	if refusal != "" {
+		return fmt.Errorf("it refuses this node: %s", refusal)
+	}
+
+	_ = k.access.meet(id) // a voter needs no grant
 	if k.access.Role(id) >= Foreign && k.book.Confirm(id, k.network.observedFirst(id, own)) {
 		k.wake()
 	}

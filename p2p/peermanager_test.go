@@ -127,15 +127,13 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	b := newHost(t, fed.Nodes["a"][1])
 	memberKey := fsmtest.Key("member")
 	m := newHost(t, memberKey)
-	text := invite(t, fed, "a", memberKey)
-	newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
-	newPeerManagerFor(t, m, newAccess(t, "a", fed.Document), PeerManagerConfig{
-		Bootstrap:  []string{multiaddr(b)},
-		Invitation: text,
+	newPeerManagerFor(t, b, withMembers(t, fed, m.ID()), PeerManagerConfig{})
+	newPeerManagerFor(t, m, withMembers(t, fed, m.ID()), PeerManagerConfig{
+		Bootstrap: []string{multiaddr(b)},
 	})
 
 	a := newHost(t, fed.Nodes["a"][0])
-	ka, err := NewPeerManager(a, newAccess(t, "a", fed.Document), PeerManagerConfig{
+	ka, err := NewPeerManager(a, withMembers(t, fed, m.ID()), PeerManagerConfig{
 		BookPath: path, Bootstrap: []string{multiaddr(b)},
 		timing: fastTiming(func(t *timing) { t.exchange = 50 * time.Millisecond }), Logger: quiet(),
 	})
@@ -146,7 +144,7 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 		return linked(a, b) && linked(a, m)
 	})
 	check.Eventually(t, patience, "the member is one to a, and remembered", func() bool {
-		return ka.access.Role(m.ID()) == Member && len(ka.book.Invitations()) == 1 && len(ka.book.Addresses(m.ID())) > 0
+		return ka.access.Role(m.ID()) == Member && len(ka.book.Addresses(m.ID())) > 0
 	})
 	began := time.Now()
 	check.Eventually(t, patience, "the file has both, for a node that is killed", func() bool {
@@ -162,8 +160,8 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	}
 
 	a = newHost(t, fed.Nodes["a"][0])
-	access := newAccess(t, "a", fed.Document)
-	newPeerManagerFor(t, a, access, PeerManagerConfig{BookPath: path})
+	access := withMembers(t, fed, m.ID())
+	newPeerManagerFor(t, a, access, PeerManagerConfig{BookPath: path}).RecheckMembers(1)
 	check.Eventually(t, patience, "without --join a finds both again, and knows the member for one", func() bool {
 		return linked(a, b) && linked(a, m) && access.Role(m.ID()) == Member
 	})
@@ -175,26 +173,14 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	noLeaks(t)
 	fed := fsmtest.New(2, 1)
 	a := newHost(t, fed.Nodes["a"][0])
-	k := newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{})
+	member := idOf(t, fsmtest.Key("member"))
+	k := newPeerManagerFor(t, a, withMembers(t, fed, member), PeerManagerConfig{})
 	where := []string{"/ip4/127.0.0.1/tcp/1"}
 	node := fsmtest.Key("node")
 	id := idOf(t, node)
 	for name, r := range map[string]PeerRecord{
-		"a stranger that is called a voter": {ID: []byte(id), Region: "a", Role: "voter", Addresses: where},
-		"a forged invitation": {
-			ID:         []byte(id),
-			Region:     "a",
-			Role:       "member",
-			Addresses:  where,
-			Invitation: invite(t, fed, "b", node),
-		},
-		"another's invitation": {
-			ID:         []byte(id),
-			Region:     "a",
-			Role:       "member",
-			Addresses:  where,
-			Invitation: invite(t, fed, "a", fsmtest.Key("else")),
-		},
+		"a stranger that is called a voter":  {ID: []byte(id), Region: "a", Role: "voter", Addresses: where},
+		"a stranger that is called a member": {ID: []byte(id), Region: "a", Role: "member", Addresses: where},
 		"another region's voter as our own": {
 			ID:        []byte(idOf(t, fed.Nodes["b"][0])),
 			Region:    "a",
@@ -211,10 +197,10 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	}
 
 	k.Learn([]PeerRecord{
-		{ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", node)},
+		{ID: []byte(member), Region: "a", Role: "member", Addresses: where},
 	})
 	if got := k.book.Peers(); len(got) != 1 {
-		t.Error("a member with its invitation was not remembered")
+		t.Error("a member of the ledger was not remembered")
 	}
 }
 
@@ -229,9 +215,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	for i := range 2 * JoinPeersMax {
 		key := fsmtest.Key(fmt.Sprint("member-", i))
 		id := idOf(t, key)
-		if _, err := access.Admit(id, invite(t, fed, "a", key)); err != nil {
-			t.Fatal(err)
-		}
+		remember(access, id, time.Hour)
 		var addrs []ma.Multiaddr
 		for n := range AddressesMax {
 			addrs = append(addrs, ma.StringCast(fmt.Sprintf("/dns4/n%d.%s/tcp/%d", i, strings.Repeat("x", 200), n+1)))
@@ -276,7 +260,6 @@ func TestKeeperConfigRefused(t *testing.T) {
 	h := newHost(t, fed.Nodes["a"][0])
 	for name, cfg := range map[string]PeerManagerConfig{
 		"malformed bootstrap": {Bootstrap: []string{"localhost:1"}},
-		"long invitation":     {Invitation: make([]byte, InvitationBytesMax+1)},
 	} {
 		cfg.Logger = quiet()
 		if k, err := NewPeerManager(h, newAccess(t, "a", fed.Document), cfg); err == nil {
@@ -401,9 +384,7 @@ func TestKeeperTargets(t *testing.T) {
 	a := newAccess(t, "a", fed.Document)
 	for i := range members {
 		key := fsmtest.Key(fmt.Sprint("member-", i))
-		if _, err := a.Admit(idOf(t, key), invite(t, fed, "a", key)); err != nil {
-			t.Fatal(err)
-		}
+		remember(a, idOf(t, key), time.Hour)
 	}
 
 	at, _ := slices.BinarySearch(members, members[7])
@@ -463,9 +444,7 @@ func TestANeighborIsKeptForAWhile(t *testing.T) {
 		for i := range 4 {
 			key := fsmtest.Key(fmt.Sprint("member-", i))
 			members = append(members, idOf(t, key))
-			if _, err := a.Admit(members[i], invite(t, fed, "a", key)); err != nil {
-				t.Fatal(err)
-			}
+			remember(a, members[i], time.Hour)
 		}
 
 		slices.Sort(members)
@@ -562,24 +541,23 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 	const crowd = 100
 	fed := fsmtest.New(1, 3)
-	ids := map[peer.ID][]byte{}
+	var ids []peer.ID
 	for i := range crowd {
 		key := fsmtest.Key(fmt.Sprint("member-", i))
-		ids[idOf(t, key)] = invite(t, fed, "a", key)
+		ids = append(ids, idOf(t, key))
 	}
 
-	for self := range ids {
-		a := newAccess(t, "a", fed.Document)
+	for _, self := range ids {
+		a := withMembers(t, fed, ids...)
 		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(self))
 		tell := func() {
 			var records []PeerRecord
-			for id, invitation := range ids {
+			for _, id := range ids {
 				records = append(records, PeerRecord{
-					ID:         []byte(id),
-					Region:     "a",
-					Role:       "member",
-					Addresses:  []string{"/ip4/10.0.0.1/tcp/1"},
-					Invitation: invitation,
+					ID:        []byte(id),
+					Region:    "a",
+					Role:      "member",
+					Addresses: []string{"/ip4/10.0.0.1/tcp/1"},
 				})
 			}
 
@@ -593,7 +571,7 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 			t.Fatalf("%d members are remembered, want %d", len(kept), membersRemembered)
 		}
 
-		for id := range ids {
+		for _, id := range ids {
 			if spared := k.wouldForget(id); id != self && spared == slices.Contains(kept, id) {
 				t.Errorf("a member that is remembered, or is not, is passed over: %v", spared)
 			}

@@ -47,7 +47,7 @@ const startupTime = 10 * time.Second
 // Region returns the nodes of this region that this node can send requests to: connected voters, then other voters,
 // then connected members. Each group is in an order that differs between nodes.
 //
-// It leaves out connected nodes before their first handshake, because they would treat this node as a stranger. It
+// It leaves out connected nodes before their first handshake, because they may not have started to serve yet. It
 // leaves out voters without a connection while no handshake is done, and while a connected voter may still be starting.
 func (k *PeerManager) Region() []peer.ID {
 	self := k.network.self()

@@ -3,7 +3,6 @@ package p2p
 import (
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -86,15 +85,11 @@ type ownRegion struct {
 	raft       RaftPeers
 	known      bool // whether there was a Raft configuration
 	admissions uint64
-	until      time.Time // when the first invitation expires; zero if there is none
 }
 
 // valid reports whether the inputs are unchanged. The caller holds the mutex of a.
-func (o *ownRegion) valid(a *Access, listed *Directory, raft RaftPeers, known bool, now time.Time) bool {
+func (o *ownRegion) valid(a *Access, listed *Directory, raft RaftPeers, known bool) bool {
 	if o == nil || o.listed != listed || o.admissions != a.admissions {
-		return false
-	}
-	if expired := !o.until.IsZero() && !now.Before(o.until); expired {
 		return false
 	}
 	return o.known == known && maps.Equal(o.raft.Voters, raft.Voters) && maps.Equal(o.raft.NonVoters, raft.NonVoters)
@@ -107,27 +102,17 @@ func (a *Access) OwnRegion() []peer.ID { return a.ownRegion().all }
 // ownRegion returns the nodes of this region by role. It computes them again only if an input has changed.
 func (a *Access) ownRegion() *ownRegion {
 	raft, known := a.cfg.Raft()
-	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
 	listed := a.listed.Load()
-	if a.own.valid(a, listed, raft, known, now) {
+	if a.own.valid(a, listed, raft, known) {
 		return a.own
 	}
 
 	own := &ownRegion{listed: listed, raft: raft, known: known, admissions: a.admissions}
 	own.all = make([]peer.ID, 0, len(raft.Voters)+len(raft.NonVoters)+len(a.admitted))
-	for id, credential := range a.admitted {
-		if !now.Before(credential.expires) {
-			continue
-		}
-		own.all = append(own.all, id)
-		if own.until.IsZero() || credential.expires.Before(own.until) {
-			own.until = credential.expires
-		}
-	}
-
+	own.all = slices.AppendSeq(own.all, maps.Keys(a.admitted))
 	if listed != nil {
 		own.all = append(own.all, listed.voters[a.cfg.Region]...)
 	}

@@ -36,7 +36,6 @@ type Limits struct {
 	StrangerPerSec   float64       // rate of new streams from all strangers together; 4
 	StrangerBurst    int           // burst for StrangerPerSec; 16
 	RecheckInterval  time.Duration // interval between checks whether open streams are still allowed; 5 s
-	AdmitTimeout     time.Duration // how long a stranger's stream waits for its admission; 0: it is refused at once
 }
 
 func (l Limits) withDefaults() Limits {
@@ -181,11 +180,6 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 // enter checks access and limits. If one fails, it resets the stream and returns ok = false.
 func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
-
-	// With open registration, every stranger is a client.
-	if srv.limits.AdmitTimeout > 0 && srv.access.Role(from) <= Client {
-		srv.awaitAdmission(from)
-	}
 	if err := srv.access.Allow(from, srv.proto); err != nil {
 		srv.count(&srv.stats.Refused)
 		_ = s.ResetWithError(srv.access.resetCode(from, srv.proto, err))
@@ -208,24 +202,6 @@ func (srv *Server) recoverPanic(s network.Stream) {
 			"peer", s.Conn().RemotePeer(), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 		_ = s.ResetWithError(network.StreamProtocolViolation)
 	}
-}
-
-// awaitAdmission gives a stranger time to be admitted. Its handshake, with the invitation, may arrive on another
-// stream.
-func (srv *Server) awaitAdmission(from peer.ID) {
-	srv.mu.Lock()
-	if srv.closed {
-		srv.mu.Unlock()
-		return
-	}
-
-	srv.wg.Add(1)
-	srv.mu.Unlock()
-	defer srv.wg.Done()
-
-	ctx, cancel := context.WithTimeout(srv.ctx, srv.limits.AdmitTimeout)
-	defer cancel()
-	srv.access.awaitAdmission(ctx, from)
 }
 
 // opener is the peer that has opened a stream, with all that the stream counts against.
@@ -308,12 +284,6 @@ func (srv *Server) takeToken(from opener) bool {
 
 // release undoes [Server.admit] when a stream has ended.
 func (srv *Server) release(from opener, stream network.Stream) {
-	// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
-	// would need minutes to get in, at its start and after a voter has failed.
-	if from.role == Stranger && srv.access.Role(from.id) >= Member {
-		srv.strangers.AllowN(time.Now(), -1)
-	}
-
 	srv.mu.Lock()
 	delete(srv.streams, stream)
 	srv.countStreams(from, -1)

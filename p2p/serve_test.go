@@ -138,9 +138,7 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "member", onTCP)
-	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
-		t.Fatal(err)
-	}
+	remember(p.access, p.client.ID(), time.Hour)
 
 	var handled atomic.Int32
 	srv := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(context.Context, peer.ID, network.Stream) error {
@@ -364,94 +362,6 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 		if _, err := s.Read(make([]byte, 1)); err == nil {
 			t.Error("served after Close")
 		}
-	}
-}
-
-// A node that connects may open its streams before the peer has its invitation.
-func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
-	check.E2E(t)
-
-	awaited := func(a *Access) int {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		return len(a.awaited)
-	}
-	for name, c := range map[string]struct {
-		within  time.Duration
-		happens func(p *pair, srv *Server) error // while the stream waits
-		want    error
-	}{
-		"admitted meanwhile": {within: patience, happens: func(p *pair, _ *Server) error {
-			_, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member")))
-			return err
-		}},
-		"never admitted": {within: 50 * time.Millisecond, want: ErrCallRefused},
-		"the server closes": {
-			within:  time.Hour,
-			happens: func(_ *pair, srv *Server) error { return srv.Close() },
-			want:    ErrCallRefused,
-		},
-		"a server that does not wait": {want: ErrCallRefused},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p := newPair(t, "member", onTCP)
-			srv := p.serve(t, Limits{AdmitTimeout: c.within}, sameAgain)
-			done := make(chan error, 1)
-			go func() {
-				_, err := p.call(t, "proof")
-				done <- err
-			}()
-			if c.happens != nil {
-				check.Eventually(t, patience, "the stream waits", func() bool { return awaited(p.access) == 1 })
-				if err := c.happens(p, srv); err != nil {
-					t.Fatal(err)
-				}
-			}
-
-			if err := <-done; !errors.Is(err, c.want) {
-				t.Errorf("the stranger's call: %v, want %v", err, c.want)
-			}
-			if n := awaited(p.access); n != 0 {
-				t.Errorf("%d strangers are still waited for", n)
-			}
-		})
-	}
-}
-
-// Where registration is open, a member counts as a client until its invitation has arrived.
-func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
-	check.E2E(t)
-
-	p := newPair(t, "member", onTCP)
-	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, p.fed.Document)
-	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitTimeout: time.Hour}, sameAgain))
-	done := make(chan error, 1)
-	go func() {
-		done <- Call(t.Context(), p.client, p.server.ID(), ProtocolGossip, &echo{"heartbeat"}, &echo{})
-	}()
-	check.Eventually(t, patience, "the stream waits or has ended", func() bool {
-		access.mu.Lock()
-		defer access.mu.Unlock()
-		return len(access.awaited)+len(done) > 0
-	})
-
-	if _, err := access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-done; err != nil {
-		t.Errorf("the member's call: %v", err)
-	}
-}
-
-// Strangers can create any number of identities, so the node waits only for a limited number of them.
-func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
-	a := newAccess(t, "a", fsmtest.New(1, 3).Document)
-	for i := range awaitedMax {
-		a.awaited[peer.ID(fmt.Sprint("stranger ", i))] = make(chan struct{})
-	}
-	a.awaitAdmission(t.Context(), "one more") // returns when the test ends
-	if len(a.awaited) != awaitedMax {
-		t.Errorf("%d strangers are waited for, at most %d", len(a.awaited), awaitedMax)
 	}
 }
 

@@ -63,7 +63,7 @@ func (l *StrangerLimiter) strangers() []network.Conn {
 }
 
 // sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer
-// can also become a stranger after it connected, for example because its invitation expired.
+// can also become a stranger after it connected, for example because its access has ended.
 func (l *StrangerLimiter) sweep() time.Duration {
 	next := l.timeout
 	for i, c := range l.strangers() {

@@ -34,9 +34,7 @@ func TestStrangerLimiter(t *testing.T) {
 		connect(t, voter, server)
 		connect(t, member, server)
 		check.Eventually(t, patience, "the member to be is a stranger", func() bool { return waiting() == 1 })
-		if _, err := access.Admit(member.ID(), invite(t, fed, "a", fsmtest.Key("member"))); err != nil {
-			t.Fatal(err)
-		}
+		remember(access, member.ID(), time.Hour)
 		var strangers []host.Host
 		began := time.Now()
 		for i := range 2 {
@@ -67,12 +65,7 @@ func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
 		fed := fsmtest.New(1, 1)
 		server, member := newHost(fed.Nodes["a"][0]), newHost(fsmtest.Key("member"))
 		access := newAccess(t, "a", fed.Document)
-		text := invite(t, fed, "a", fsmtest.Key("member"), func(inv *Invitation) {
-			inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli()
-		})
-		if _, err := access.Admit(member.ID(), text); err != nil {
-			t.Fatal(err)
-		}
+		remember(access, member.ID(), time.Second)
 
 		limiter := newStrangerLimiter(server, access, strangerConnsMax, 200*time.Millisecond)
 		closing(t, limiter)

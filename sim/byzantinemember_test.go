@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
@@ -57,12 +59,9 @@ func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 // serveForged makes a member serve a forged ledger to another member.
 func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
 	t.Helper()
-	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region})
-	invitation, err := w.invite(to)
-	if err = errors.Join(err, access.SetDocument(w.Fed.Document)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := access.Admit(to.ID, invitation); err != nil {
+	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
+	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, Member: everybody})
+	if err := access.SetDocument(w.Fed.Document); err != nil {
 		t.Fatal(err)
 	}
 

@@ -3,25 +3,29 @@ package sim
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/admit"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -29,34 +33,45 @@ import (
 
 func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
 
-// token announces a join token in region a, and returns the options that use it.
-func (w *World) token(t *testing.T) join.Config {
+// operateAccess submits an action of the operator of region a.
+func (w *World) operateAccess(t *testing.T, name string, data map[string]any) {
 	t.Helper()
-	token, digest := fsmtest.Key("token"), w.Fed.Document.Digest()
 	var proof *pci.Envelope
-	w.byOperator("a", func(operator *fsmtest.Sender) {
-		proof = operator.Sign(action.MemberInvite, map[string]any{
-			"region": "a", "token": fmt.Sprintf("%x", token.Public()),
-			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(admit.MembershipDefault).UnixMilli(),
-		}, "")
-	})
-
+	w.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
 	if err := w.submitOwn(t.Context(), "a", proof); err != nil {
-		t.Fatal(err)
+		t.Fatalf("%s: %v", name, err)
+	}
+}
+
+// inviteNode records an invitation in region a, and returns the options that use its line.
+func (w *World) inviteNode(t *testing.T, invite grant.Invite) join.Config {
+	t.Helper()
+	doc := w.Fed.Document
+	line := &invitation.Line{
+		Role: invite.Role, Federation: doc.Name, Region: "a", Document: doc.Digest(),
+		Secret: fsmtest.Key("invitation " + invite.Name).Seed(),
+	}
+	for _, n := range w.Voters("a") {
+		line.Addresses = append(line.Addresses, n.Running().Addresses()...)
 	}
 
+	invite.Key = line.Key().Public()
+	w.operateAccess(t, action.AccessInvite, invite.Data(doc, "a"))
 	return join.Config{
-		Token: token, Pin: &digest, Log: slog.New(slog.DiscardHandler),
+		Line: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
-func through(n *Node, cfg join.Config) join.Config {
-	cfg.Addresses = n.Running().Addresses()
+// through returns the options with a line that has other addresses.
+func through(addresses []string, cfg join.Config) join.Config {
+	cfg.Line = new(*cfg.Line)
+	cfg.Line.Addresses = addresses
+	cfg.Addresses = addresses
 	return cfg
 }
 
-// wantMember checks that every running node of region a accepts the node of a home as a member.
+// wantMember checks that every node of region a accepts the node of a home as a member.
 func (w *World) wantMember(t *testing.T, dir string) {
 	t.Helper()
 	made, err := home.Open(dir)
@@ -72,49 +87,46 @@ func (w *World) wantMember(t *testing.T, dir string) {
 
 	for _, n := range w.Nodes("a") {
 		w.within(t, time.Minute, n.Name()+" to accept the new member", func() bool {
-			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
-				Addresses:  n.Running().Addresses(),
-				Region:     "a",
-				Invitation: made.Invitation,
-				Once:       true,
-			})
+			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{Addresses: n.Running().Addresses(), Once: true})
 			return err == nil && joined.Role == p2p.Member.String()
 		})
 	}
 }
 
-func wantUsed(t *testing.T, err error) {
+// wantTurnedAway checks that a new node is refused for a reason, and that it leaves no folder.
+func wantTurnedAway(t *testing.T, cfg join.Config, reason string) {
 	t.Helper()
-	if !errors.Is(err, p2p.ErrInvitation) || !strings.Contains(err.Error(), "used this token already") {
-		t.Errorf("got %v, want a refusal of a used token", err)
+	dir := filepath.Join(t.TempDir(), "new")
+	err := join.Run(t.Context(), dir, cfg)
+	if !errors.Is(err, enroll.ErrRefused) || !strings.Contains(err.Error(), grant.Sentence(reason)) {
+		t.Errorf("a new node got %v, want the refusal %s", err, reason)
+	}
+	if _, err := os.Stat(dir); err == nil {
+		t.Errorf("after the refusal %s, the node's folder remains", reason)
 	}
 }
 
-// TestNodesRaceForAToken: one new node asks at each voter and at a member, all at once.
-func TestNodesRaceForAToken(t *testing.T) {
+func TestNodesRaceForAnInvitation(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.token(t)
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member})
 		nodes := w.Nodes("a")
-		dir := t.TempDir()
-		errs := make([]error, len(nodes))
+		winners := make(chan string, len(nodes))
 		var racing sync.WaitGroup
-		for i, n := range nodes {
-			racing.Go(func() { errs[i] = join.Run(t.Context(), filepath.Join(dir, n.Name()), through(n, cfg)) })
+		for _, n := range nodes {
+			dir := t.TempDir()
+			racing.Go(func() {
+				if err := join.Run(t.Context(), dir, through(n.Running().Addresses(), cfg)); err == nil {
+					winners <- dir
+				} else if !strings.Contains(err.Error(), "used already") {
+					t.Errorf("through %s: %v, want success or a used invitation", n.Name(), err)
+				}
+			})
 		}
 
 		racing.Wait()
-		var winners []string
-		for i, err := range errs {
-			if err == nil {
-				winners = append(winners, nodes[i].Name())
-			} else {
-				wantUsed(t, err)
-			}
-		}
-
 		if len(winners) != 1 {
-			t.Fatalf("nodes have joined through %v, want one", winners)
+			t.Fatalf("%d nodes have joined, want one", len(winners))
 		}
 
 		for _, n := range nodes {
@@ -122,139 +134,222 @@ func TestNodesRaceForAToken(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		winner := <-winners
+		if err := join.Run(t.Context(), winner, cfg); err != nil {
+			t.Errorf("the same command while the region is down: %v", err)
+		}
 
 		if err := start(nodes); err != nil {
 			t.Fatal(err)
 		}
-
-		for _, n := range nodes { // the region has no leader yet
-			wantUsed(t, join.Run(t.Context(), filepath.Join(dir, "late"), through(n, cfg)))
-		}
-		w.wantMember(t, filepath.Join(dir, winners[0]))
+		w.wantMember(t, winner)
+		wantTurnedAway(t, cfg, grant.ReasonInvitationUsed) // as the winner is after its disk was wiped
 	})
 }
 
-// deafHost loses the answer to its second request, which is the one that uses the token, and then calls lost.
+func TestABadLineSaysWhyAndLeavesNothing(t *testing.T) {
+	t.Parallel()
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.Member, ValidMillis: 60_000})
+		cfg.Line.Role = grant.Voter
+		wantTurnedAway(t, cfg, grant.ReasonInvitationRole)
+
+		cfg.Line.Role = grant.Member
+		<-time.After(time.Minute)
+		wantTurnedAway(t, cfg, grant.ReasonInvitationExpired)
+
+		cfg.Line.Secret[0]++
+		wantTurnedAway(t, cfg, grant.ReasonInvitationUnknown)
+	})
+}
+
+// deafHost loses the answer to the request that uses an invitation, and then calls lost.
 type deafHost struct {
 	host.Host
-	streams int
-	lost    func()
+	lost func()
 }
 
 func (h *deafHost) NewStream(ctx context.Context, p peer.ID, protocols ...protocol.ID) (network.Stream, error) {
 	s, err := h.Host.NewStream(ctx, p, protocols...)
-	h.streams++
-	if err == nil && h.streams == 2 {
-		s = deafStream{s, h.lost}
-	}
-	return s, err
+	return &deafStream{Stream: s, lost: h.lost}, err
 }
 
 type deafStream struct {
 	network.Stream
-	lost func()
+	lost  func()
+	joins bool
 }
 
-func (s deafStream) Read([]byte) (int, error) {
+func (s *deafStream) Write(data []byte) (int, error) {
+	s.joins = s.joins || strings.Contains(string(data), action.AccessJoin)
+	return s.Stream.Write(data)
+}
+
+func (s *deafStream) Read(data []byte) (int, error) {
+	if !s.joins {
+		return s.Stream.Read(data)
+	}
 	_, _ = io.Copy(io.Discard, s.Stream)
 	s.lost()
 	return 0, io.ErrUnexpectedEOF
 }
 
-// TestAJoinSurvivesALostAnswer: the new node is stopped before it learns that it has used the token, and the leader
-// crashes.
+// The new node is stopped before it learns that it has used its line. Then the line's first voter crashes, and the line
+// expires.
 func TestAJoinSurvivesALostAnswer(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.token(t)
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member, ValidMillis: 60_000})
 		dir := t.TempDir()
-		leader := w.Leader("a")
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 
-		deaf := through(leader, cfg)
+		deaf := cfg
 		deaf.NewHost = func(c p2p.Config) (host.Host, error) {
 			h, err := cfg.NewHost(c)
 			return &deafHost{Host: h, lost: stop}, err
 		}
-		if err := join.Run(ctx, dir, deaf); err == nil {
-			t.Fatal("the node has joined without an answer")
-		}
-		if err := leader.Crash(); err != nil {
-			t.Fatal(err)
+		if err := join.Run(ctx, dir, deaf); !errors.Is(err, enroll.ErrUndecided) {
+			t.Fatalf("without an answer: %v, want it undecided", err)
 		}
 
-		other := w.Voters("a")[(leader.Index+1)%3]
-		wantUsed(t, join.Run(t.Context(), t.TempDir(), through(other, cfg)))
-		if err := errors.Join(join.Run(t.Context(), dir, through(other, cfg)), leader.Start(t.Context())); err != nil {
+		first := w.Voters("a")[0]
+		if err := first.Crash(); err != nil {
+			t.Fatal(err)
+		}
+		wantTurnedAway(t, cfg, grant.ReasonInvitationUsed)
+
+		<-time.After(time.Minute)
+		if err := errors.Join(join.Run(t.Context(), dir, cfg), first.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)
 	})
 }
 
-// TestAFalsePeerGainsNothing: the new node is given the address of an attacker, who keeps what it receives and invents
-// an invitation.
+// The line leads to an attacker, who has the region's document and its whole history.
 func TestAFalsePeerGainsNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.token(t)
-		dir := t.TempDir()
-		voter := w.Voters("a")[0]
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member})
 		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
-		if err != nil {
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
+		if err := errors.Join(err, access.SetDocument(w.Fed.Document)); err != nil {
 			t.Fatal(err)
 		}
 		defer attacker.Close()
 
-		var stolen []byte
-		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
+		voter := w.Voters("a")[0]
 		peers, err := p2p.NewPeerManager(attacker, access, p2p.PeerManagerConfig{
-			Logger: cfg.Log,
-			Inviter: func(_ context.Context, from p2p.Applicant) (p2p.Invitation, error) {
-				stolen = from.Proof
-				key, err := p2p.NodeKey(from.ID)
-				return p2p.Invitation{
-					Federation:    w.Fed.Document.Name,
-					Region:        "a",
-					Node:          key,
-					Role:          p2p.RoleMember,
-					ExpiresMillis: 1 << 45,
-					Operator:      w.Fed.Operators["a"].Public(),
-					Token:         cfg.Token.Public(),
-				}, err
+			Logger:    cfg.Log,
+			Bootstrap: voter.Running().Addresses(),
+			Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
+				var genuine cbor.RawMessage
+				err := p2p.AskVoters(t.Context(), attacker, voter.ID, from, &genuine)
+				return genuine, err
+			},
+			Applications: func(context.Context, p2p.Applicant) (p2p.Answer, error) {
+				t.Error("the new node has sent its proof to the attacker")
+				return p2p.Answer{Standing: p2p.Standing{Accepted: true}}, nil
 			},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer peers.Close()
+		<-time.After(time.Second)
 
-		tricked := cfg
-		tricked.Addresses = p2p.FullAddresses(attacker)
-		serve := func(d *federation.Document) error {
-			return errors.Join(access.SetDocument(d), join.Run(t.Context(), dir, tricked))
-		}
-		if err := serve(fsmtest.NewDrawn("false", 1, 1).Document); !errors.Is(err, p2p.ErrPin) || stolen != nil {
-			t.Fatalf("with another document: %v, and the attacker got %q", err, stolen)
-		}
-		if err := serve(w.Fed.Document); err != nil || stolen == nil || strings.Contains(string(stolen), fmt.Sprintf("%x", cfg.Token.Seed())) {
-			t.Fatalf("with the region's document: %v, and the attacker got %q", err, stolen)
-		}
-
-		joined, err := p2p.Join(t.Context(), attacker, p2p.JoinConfig{
-			Addresses: voter.Running().Addresses(),
-			Once:      true,
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if inv, err := p2p.ApplyForInvitation(t.Context(), attacker, joined, stolen); err == nil || !strings.Contains(err.Error(), "names another node") {
-			t.Fatalf("the attacker uses the proof: %+v, %v", inv, err)
-		}
-		if err := join.Run(t.Context(), dir, through(voter, cfg)); err != nil {
+		dir := t.TempDir()
+		if err := join.Run(t.Context(), dir, through(p2p.FullAddresses(attacker), cfg)); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)
+
+		cfg.Line.Document[0]++
+		if err := join.Run(t.Context(), t.TempDir(), cfg); !errors.Is(err, enroll.ErrUnreachable) {
+			t.Errorf("with the line of another federation: %v, want no voter to be believed", err)
+		}
+	})
+}
+
+func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
+	t.Parallel()
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+		cfg := w.inviteNode(t, grant.Invite{Name: "fourth", Role: grant.Voter})
+		dir := t.TempDir()
+		shown := ""
+		cfg.Waiting = func(fingerprint string) { shown = fingerprint }
+
+		ctx, stop := context.WithTimeout(t.Context(), 10*time.Second)
+		defer stop()
+		if err := join.Run(ctx, dir, cfg); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("without an operator: %v, want it to wait", err)
+		}
+
+		var request *grant.Grant
+		err := w.Voters("a")[0].read(func(v *fsm.View) (err error) {
+			request, err = v.Grant("fourth")
+			return err
+		})
+		if err != nil || invitation.FingerprintOf(request) != shown || len(request.Addresses) == 0 {
+			t.Fatalf("the ledger has %+v, %v; want the fingerprint %s, and addresses", request, err, shown)
+		}
+
+		for _, n := range w.Voters("a") {
+			err = errors.Join(err, n.Stop())
+		}
+		joined := make(chan error, 1)
+		go func() { joined <- join.Run(t.Context(), dir, cfg) }()
+		<-time.After(20 * time.Second)
+		if err := errors.Join(err, start(w.Voters("a")), w.Await(t.Context(), "the region", w.allReady())); err != nil {
+			t.Fatal(err)
+		}
+
+		accept := grant.Batch{Accept: []grant.Ref{{Name: request.Name, Key: request.Key}}}
+		w.operateAccess(t, action.AccessGrant, accept.Data(w.Fed.Document, "a"))
+		if err := <-joined; err != nil {
+			t.Fatalf("restarted while the region was down: %v", err)
+		}
+		w.wantMember(t, dir)
+	})
+}
+
+func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
+	t.Parallel()
+	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+		stolen, neighbor := w.Nodes("a")[3], w.Nodes("a")[4]
+		streams := func(n *Node) (count int) {
+			for _, conn := range stolen.host.Network().ConnsToPeer(n.ID) {
+				for _, s := range conn.GetStreams() {
+					if s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries {
+						count++
+					}
+				}
+			}
+			return count
+		}
+		w.within(t, 5*time.Minute, "streams between the members", func() bool { return streams(neighbor) > 0 })
+
+		ref := grant.Ref{Name: stolen.Name(), Key: stolen.key.Public()}
+		w.operateAccess(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
+		w.within(t, 3*time.Second, "its streams to end", func() bool {
+			return !slices.ContainsFunc(w.Nodes("a"), func(n *Node) bool { return streams(n) > 0 })
+		})
+
+		later, err := w.Submit(t.Context(), neighbor)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.within(t, 5*time.Second, "the member to say why", func() bool {
+			return strings.Contains(stolen.Running().NotReady(), "was revoked")
+		})
+
+		<-time.After(time.Minute)
+		if has := stolen.Running().RaftStatus().Entries; has > later.Index {
+			t.Errorf("the revoked member has %d entries, want it to lack entry %d", has, later.Index)
+		}
+		if err := stolen.Stop(); err != nil {
+			t.Fatal(err)
+		}
 	})
 }

@@ -168,17 +168,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	}
 
 	key := fsmtest.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{
-		Federation: fed.Document.Name, Region: "a", Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-	}, fed.Operators["a"])
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{
-		home.FileInvitation: inv.Canonical(),
-	})
+	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{})
 	return func() map[string][]string {
 		return map[string][]string{
 			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),

@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/sim/rpcwire"
 )
 
-// Attackers are members of their regions, with valid invitations. They run an ordinary node, send additional messages
+// Attackers are members of their regions. They run an ordinary node, send additional messages
 // on its gossip streams, and may drop messages instead of relaying them. By default, one member in four attacks.
 func peerFaults() map[string]kind {
 	everything := func(*pb.Message) bool { return true }

@@ -32,7 +32,6 @@ const (
 	memoReexecution = "re-execution" // of an entry
 	memoSeal        = "seal"         // computed and compared
 	memoCertified   = "certified"    // certificate recorded in a state
-	memoInvitation  = "invitation"   // parsed and verified
 	memoSignature   = "signature"    // of a heartbeat, digest or roster, verified
 )
 
@@ -51,7 +50,6 @@ type memo struct {
 	statements  *lru.Cache[statementKey, *attest.Statement]
 	shared      *lru.Cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
 	entries     *lru.Cache[entryKey, *fsm.Entry]
-	invitations *lru.Cache[statementKey, *p2p.Credential]
 	signatures  *lru.Cache[signatureKey, bool]
 	messages    *lru.Cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
 	directories *lru.Cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
@@ -67,7 +65,7 @@ type signatureKey struct {
 	message   fingerprint
 }
 
-// statementKey identifies a message or an invitation under a federation document.
+// statementKey identifies a message under a federation document.
 type statementKey struct {
 	document [sha256.Size]byte
 	data     fingerprint
@@ -109,7 +107,6 @@ func newMemo() *memo {
 		statements:  newCache[statementKey, *attest.Statement](),
 		shared:      newCache[sharedKey, *attest.Statement](),
 		entries:     newCache[entryKey, *fsm.Entry](),
-		invitations: newCache[statementKey, *p2p.Credential](),
 		signatures:  newCache[signatureKey, bool](),
 		messages:    newCache[string, []byte](),
 		directories: newCache[[sha256.Size]byte, *p2p.Directory](),
@@ -125,7 +122,6 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 		OpenStatement: m.OpenStatement,
 		OpenPattern:   m.OpenPattern,
 		Directory:     m.Directory,
-		Credential:    m.Credential,
 		Verify:        m.Verify,
 		Share:         m.Share,
 		Frames:        &m.frames,
@@ -265,26 +261,6 @@ func (m *memo) Directory(doc *federation.Document) *p2p.Directory {
 		m.directories.Add(doc.Digest(), d)
 	}
 	return d
-}
-
-// Credential does the same as [p2p.NewCredential].
-func (m *memo) Credential(data []byte, doc *federation.Document) (*p2p.Credential, error) {
-	if doc == nil {
-		return p2p.NewCredential(data, doc)
-	}
-
-	key := statementKey{doc.Digest(), m.fingerprint(data)}
-	if c, ok := m.invitations.Get(key); ok {
-		m.count(memoInvitation, 0, 1)
-		return c, nil
-	}
-
-	c, err := p2p.NewCredential(data, doc)
-	if err == nil {
-		m.count(memoInvitation, 1, 0)
-		m.invitations.Add(key, c)
-	}
-	return c, err
 }
 
 // Verify does the same as ed25519.Verify.

@@ -22,7 +22,6 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -588,38 +587,22 @@ func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	}
 }
 
-// TestForgedInvitationsAndSignaturesAreNotMemoized does the same with invitations and signatures.
-func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
+// TestForgedSignaturesAreNotMemoized does the same with signatures.
+func TestForgedSignaturesAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
 	node := fsmtest.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: doc.Name, Region: "a", Node: node.Public(), ExpiresMillis: 1 << 40}, fed.Operators["a"])
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	text := inv.Canonical()
 	message := []byte("bizra-heartbeat: here")
 	signature := fsmtest.Sign(node, message)
 	dice, m := seeded(t), newMemo()
 	refused := 0
 	for range 2 {
-		if c, err := m.Credential(text, doc); err != nil || !bytes.Equal(c.Canonical(), text) {
-			t.Fatalf("an invitation that holds: %v", err)
-		}
 		if !m.Verify(node.Public(), message, signature[:]) {
 			t.Fatal("a signature that holds was refused")
 		}
 	}
 
 	for range 2000 {
-		forged := forge(dice, text)
-		want, wrong := p2p.NewCredential(forged, doc)
-		got, err := m.Credential(forged, doc)
-		if (err == nil) != (wrong == nil) || err == nil && !bytes.Equal(got.Canonical(), want.Canonical()) {
-			t.Fatalf("%s: %v, and anew %v", forged, err, wrong)
-		}
-
 		public := node.Public()
 		said := forge(dice, message)
 		by := forge(dice, signature[:])
@@ -641,9 +624,6 @@ func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 
 	if refused < 1000 {
 		t.Errorf("%d of 2000 forgeries were any", refused)
-	}
-	if c := m.counts[memoInvitation]; c.Real < 1 || c.Memoized < 1 {
-		t.Errorf("invitations: %+v", c)
 	}
 	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoized < 1 {
 		t.Errorf("signatures: %+v", c)

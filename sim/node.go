@@ -182,12 +182,8 @@ func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
 	if n.Votes {
 		h.Identity.Role = home.RoleVoter
 		h.Keys = voters.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
-		return h, nil
 	}
-
-	var err error
-	h.Invitation, err = w.invite(n)
-	return h, err
+	return h, nil
 }
 
 func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {

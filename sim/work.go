@@ -3,26 +3,69 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
 )
 
-const invitationTime = 100 * 365 * 24 * time.Hour
+// grantMembers writes the members of all regions into their ledgers, as soon as each region has a leader.
+func (w *World) grantMembers(ctx context.Context) error {
+	granting, ctx := errgroup.WithContext(ctx)
+	for _, region := range w.names {
+		granting.Go(func() error {
+			for members := range slices.Chunk(w.regions[region][w.cfg.Voters:], grant.BatchMax) {
+				if err := w.grantBatch(ctx, region, members); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return granting.Wait()
+}
 
-// invite returns an invitation for a member.
-func (w *World) invite(n *Node) ([]byte, error) {
-	inv, err := p2p.SignInvitation(p2p.Invitation{
-		Federation: w.Fed.Document.Name, Region: n.Region, Node: federation.Key(n.key.Public()),
-		ExpiresMillis: time.Now().Add(invitationTime).UnixMilli(),
-	}, w.Fed.Operators[n.Region])
-	return inv.Canonical(), err
+// grantBatch returns when all running voters know the members, so that none of them is turned away at its start.
+func (w *World) grantBatch(ctx context.Context, region string, members []*Node) error {
+	var batch grant.Batch
+	for _, n := range members {
+		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.Member, Key: n.key.Public()})
+	}
+
+	var proof *pci.Envelope
+	var decided submit.Decided
+	err := w.Await(ctx, "region "+region+" to admit its members", func() (bool, error) {
+		leader := w.Leader(region)
+		if leader == nil {
+			return false, nil
+		}
+		if proof == nil {
+			w.byOperator(region, func(operator *fsmtest.Sender) {
+				proof = operator.Sign(action.AccessGrant, batch.Data(leader.Running().Document(), region), "")
+			})
+		}
+
+		var undecided error
+		decided, undecided = leader.submit(ctx, proof.Canonical())
+		return undecided == nil, nil
+	})
+	if err := refusal(decided, err); err != nil {
+		return fmt.Errorf("sim: admit the members of region %s: %w", region, err)
+	}
+
+	isBehind := func(n *Node) bool {
+		return n.Running() != nil && n.Running().RaftStatus().Entries <= decided.Receipt.Index
+	}
+	return w.Await(ctx, "the voters of region "+region+" to know its members", func() (bool, error) {
+		return !slices.ContainsFunc(w.Voters(region), isBehind), nil
+	})
 }
 
 // Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof

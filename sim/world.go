@@ -109,14 +109,27 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	return w, err
 }
 
-// startAll starts each node at its time.
+// startAll starts the voters, and then the members that they have admitted.
 func (w *World) startAll(ctx context.Context) error {
-	nodes := w.All()
+	began := time.Now()
+	voters := slices.DeleteFunc(w.All(), func(n *Node) bool { return !n.Votes })
+	members := slices.DeleteFunc(w.All(), func(n *Node) bool { return n.Votes })
+
+	if err := w.startInTime(ctx, began, voters); err != nil {
+		return err
+	}
+	if err := w.grantMembers(ctx); err != nil {
+		return err
+	}
+	return w.startInTime(ctx, began, members)
+}
+
+// startInTime starts each node at its time after began.
+func (w *World) startInTime(ctx context.Context, began time.Time, nodes []*Node) error {
 	slices.SortStableFunc(nodes, func(a, b *Node) int {
 		return cmp.Compare(w.cfg.startsAfter(a), w.cfg.startsAfter(b))
 	})
 
-	began := time.Now()
 	for _, n := range nodes {
 		if wait := w.cfg.startsAfter(n) - time.Since(began); wait > 0 {
 			if err := periodic.Sleep(ctx, wait); err != nil {

@@ -10,10 +10,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/offline"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -147,14 +145,14 @@ region can continue from this home: "bizra region recover". What the region reco
 
 It can do without hashes, older certificates and texts that are damaged, and says so.
 
-HOME must be empty or missing, or be the home of a member that has never run ("bizra federation invite").`,
+HOME must be empty or missing, or be the home of a member that has never run.`,
 		Example: `  bizra ledger restore /backup/eu --data-dir eu-4 --operator-key operators/eu.key`,
 		RunE:    opts.run,
 	}
 
 	neededFlag(cmd, &opts.home, "data-dir", "home to create for the node", "name the home to create")
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
-		"key file of an operator of the region, who invites the new node")
+		"key file of an operator of the region")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
 		"federation document that you trust (file); without it, that of the home, or else that of the backup")
 	return cmd
@@ -210,11 +208,11 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
 
-If the region still runs:   bizra node --data-dir %s --join %s
+If the region still runs:   bizra node --data-dir %s --join LINE    # from "bizra invite member"
 If all its voters are lost: bizra region recover --data-dir %s --backup %s --operator-key %s
 `,
 		r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(opts.home),
-		voterAddress(report.Document, r.Region), format.Shell(opts.home), format.Shell(args[0]),
+		format.Shell(opts.home), format.Shell(args[0]),
 		format.Shell(cmp.Or(opts.operatorKey, "FILE")))
 }
 
@@ -227,20 +225,7 @@ func noteContents(cmd *cobra.Command, from backup.Dir) {
 	}
 }
 
-// voterAddress returns the address of a bootstrap voter for a suggested command. If the document has none, it says
-// where to find one.
-func voterAddress(d *federation.Document, region string) string {
-	if r, ok := d.Region(region); ok {
-		for _, v := range r.Voters {
-			if len(v.Addresses) > 0 {
-				return fmt.Sprintf("%s/p2p/%v", v.Addresses[0], p2p.PeerID(v.NodeKey))
-			}
-		}
-	}
-	return "MULTIADDR    # `bizra status` on any node shows it"
-}
-
-// makeHomeFor invites a new member to the region of a backup, and creates its home.
+// makeHomeFor creates the home of a new node in the region of a backup.
 func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
 	operator, err := openOperatorKey(cmd, opts.operatorKey)
 	if err != nil {
@@ -257,6 +242,5 @@ func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, hom
 		return err
 	}
 
-	_, err = bootstrap.NewMember(doc, operator, home, bootstrap.FolderName(home), admit.MembershipDefault)
-	return err
+	return bootstrap.NewMember(doc, operator.Public(), home)
 }

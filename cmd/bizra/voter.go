@@ -196,3 +196,15 @@ func (opts *voterOptions) changeVoters(cmd *cobra.Command, named operate.VoterCh
 
 	return done(cmd, r, "%s", result)
 }
+
+// parseNodeKey returns the key in --node-key, which may be a peer ID.
+func parseNodeKey(text string) (key federation.Key, err error) {
+	id, err := p2p.ParseNode(text)
+	if err == nil {
+		key, err = p2p.NodeKey(id)
+	}
+	if err != nil {
+		return key, usagef("--node-key: %w", err)
+	}
+	return key, nil
+}

@@ -208,7 +208,7 @@ func (s *Service) summarize() (digest, []worldRegion) {
 	return d, s.table.otherRegions(now)
 }
 
-// forgetStrangers drops the heartbeats of nodes whose key is retired or whose invitation has ended. The caller holds
+// forgetStrangers drops the heartbeats of nodes whose key is retired or whose access has ended. The caller holds
 // mu.
 func (s *Service) forgetStrangers() {
 	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {

@@ -1,30 +1,43 @@
+// Package admit is a region's side of package enroll: it answers peers that join, wait, or renew a lease.
+//
+// Anybody may ask, and learns only about its own key. A proof reaches Raft's log only if the ledger knows its signer,
+// and if it is about the caller. The ledger decides, so every node gives the same answer, however often it is asked.
+// With open membership, the package also admits nodes of its own machine. It never makes a voter.
 package admit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
 
-// MembershipDefault is how long an invitation is valid, unless an operator chooses another time.
-const MembershipDefault = 365 * 24 * time.Hour
-
-// OpenMembersMax is the most nodes that a node with open membership invites while it runs.
+// OpenMembersMax is the most nodes that a node with open membership admits while it runs.
 const OpenMembersMax = 64
 
-// Node is the part of a running node that an [Inviter] needs.
+// Limits of requests that this node's own state refuses, for all callers together. Each costs a read at the leader.
+const (
+	doubtsPerSec = 4
+	doubtsBurst  = 16
+)
+
+const askOperator = "ask an operator to run `bizra invite member`, and paste the line that it prints"
+
+// Node is the part of a running node that a [Server] needs.
 type Node interface {
 	Document() *federation.Document
 	Read(fn func(*fsm.View) error) error
@@ -32,145 +45,261 @@ type Node interface {
 	Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, error)
 }
 
-// Inviter answers nodes that ask to become members of a region. It is safe for concurrent use.
-type Inviter struct {
+// Config configures a [Server].
+type Config struct {
 	Node   Node
 	Region string
+	Wall   func() time.Time
 
-	// Open is an operator's key that invites nodes of this machine without a token; nil if membership is closed.
+	// Open is an operator's key that admits nodes of this machine without an invitation; nil if membership is closed.
 	Open pci.Signer
-	Log  *slog.Logger
-
-	mu      sync.Mutex
-	invited map[peer.ID]bool // by Open
 }
 
-func refuse(format string, args ...any) error {
-	return &p2p.Fault{Code: p2p.FaultInvitation, Detail: fmt.Sprintf(format, args...)}
+// Server answers applications. It is safe for concurrent use.
+type Server struct {
+	cfg    Config
+	doubts *rate.Limiter
+
+	mu     sync.Mutex
+	openly map[federation.Key]bool // admitted by Open
 }
 
-const askOperator = "ask an operator to run `bizra federation invite`, and paste the line that it prints"
+// New returns a server.
+func New(cfg Config) *Server {
+	return &Server{cfg: cfg, doubts: rate.NewLimiter(doubtsPerSec, doubtsBurst), openly: map[federation.Key]bool{}}
+}
 
-// Invite implements [p2p.Inviter].
-func (in *Inviter) Invite(ctx context.Context, from p2p.Applicant) (inv p2p.Invitation, err error) {
-	node, err := p2p.NodeKey(from.ID)
+// refusal is a final answer. After other errors, the caller may ask again.
+type refusal struct{ reason, sentence string }
+
+func (r *refusal) Error() string { return r.sentence }
+
+func because(reason string) error { return &refusal{reason, grant.Sentence(reason)} }
+
+func refusef(format string, args ...any) error {
+	return &refusal{sentence: fmt.Sprintf(format, args...)}
+}
+
+func (s *Server) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
+
+// Member implements [p2p.AccessConfig.Member].
+func (s *Server) Member(id peer.ID) (until time.Time, err error) {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return until, p2p.ErrStranger
+	}
+
+	var held *grant.Grant
+	err = s.cfg.Node.Read(func(v *fsm.View) (err error) {
+		held, err = v.GrantByKey(key)
+		return err
+	})
+	if err != nil || (held.Role != grant.Member && held.Role != grant.Voter) {
+		return until, p2p.ErrStranger
+	}
+
+	now := s.nowMillis()
+	if held.RoleAt(now) == "" {
+		return until, because(held.Refusal(now))
+	}
+	if held.ExpiresMillis != 0 {
+		until = time.Now().Add(time.UnixMilli(held.ExpiresMillis).Sub(s.cfg.Wall()))
+	}
+	return until, nil
+}
+
+// Answer implements [p2p.PeerManagerConfig.Applications].
+func (s *Server) Answer(ctx context.Context, from p2p.Applicant) (p2p.Answer, error) {
+	standing, err := s.decide(ctx, from)
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		return p2p.Answer{Standing: p2p.Standing{Reason: refused.reason}, Refusal: refused.sentence}, nil
+	}
+
+	answer := p2p.Answer{Standing: standing, Region: s.cfg.Region}
+	if from.Document {
+		answer.Document = s.cfg.Node.Document().Canonical()
+	}
+	return answer, err
+}
+
+// decide submits what an application needs, and returns the caller's standing after that.
+func (s *Server) decide(ctx context.Context, from p2p.Applicant) (standing p2p.Standing, err error) {
+	caller, err := p2p.NodeKey(from.ID)
+	if err != nil {
+		return standing, refusef("%v", err)
+	}
+
+	var proof *pci.Envelope
 	switch {
-	case err != nil:
-		return inv, refuse("%v", err)
 	case len(from.Proof) > 0:
-		inv, err = in.useToken(ctx, node, from.Proof)
-	case in.Open != nil && from.Loopback:
-		inv, err = in.inviteOpenly(node)
-	default:
-		return inv, refuse("this node admits new members only with a token: %s. To join `bizra dev` without one, "+
-			"use an address that it printed, on its own machine",
-			askOperator)
+		proof, err = s.checkProof(ctx, caller, from.Proof)
+	case from.Open:
+		proof, err = s.grantOpenly(caller, from.Loopback)
+	}
+	if err != nil {
+		return standing, err
 	}
 
-	if err == nil {
-		in.Log.Info("invited a member", "peer", from.ID, "with_token", inv.HasToken())
-	}
-	return inv, err
-}
-
-func (in *Inviter) inviteOpenly(node federation.Key) (p2p.Invitation, error) {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-
-	id := p2p.PeerID(node)
-	if !in.invited[id] && len(in.invited) >= OpenMembersMax {
-		return p2p.Invitation{}, refuse(
-			"this node has admitted %d members without a token, and admits no more until it is restarted: %s",
-			OpenMembersMax, askOperator)
-	}
-	if in.invited == nil {
-		in.invited = make(map[peer.ID]bool)
-	}
-
-	in.invited[id] = true
-	return p2p.SignInvitation(p2p.Invitation{
-		Federation:    in.Node.Document().Name,
-		Region:        in.Region,
-		Node:          node,
-		ExpiresMillis: time.Now().Add(MembershipDefault).UnixMilli(),
-	}, in.Open)
-}
-
-// useToken submits a proof of member.join, unless the node has used the token before. The ledger decides, not the
-// receipt: an earlier request of the same node may be committed at any time.
-func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []byte) (p2p.Invitation, error) {
-	env, err := pci.Decode(proof)
-	if err != nil || env.Payload.Action != action.MemberJoin || env.Verify() != nil {
-		return p2p.Invitation{}, refuse("the request has no valid proof of %s", action.MemberJoin)
-	}
-	var inv p2p.Invitation
-	read := func(v *fsm.View) (err error) {
-		inv, err = in.invitation(v, env.Sender.PublicKey)
+	readStanding := func(v *fsm.View) (err error) {
+		standing, err = s.standing(v, caller)
 		return err
 	}
-	err = in.Node.ReadCurrent(ctx, read)
-	if errors.Is(err, fsm.ErrNotFound) { // without a token, a stranger cannot write to Raft's log
-		return p2p.Invitation{}, refuse("region %s does not know this token: copy the whole line, or %s",
-			in.Region, askOperator)
-	}
-	if err != nil || inv.Node == node {
-		return inv, err
-	}
-	if inv.Node != (federation.Key{}) {
-		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, "+
-			"the operator must also shut that node out: `bizra federation propose --retire-node %v`",
-			askOperator, p2p.PeerID(inv.Node))
+	if proof == nil {
+		err = s.check(ctx, readStanding)
+		return standing, err
 	}
 
-	// The token pays for a refusal. The sender chooses the id in the proof, and could name another's address there.
-	source := "token " + federation.Key(env.Sender.PublicKey).String()
-	decided, err := in.Node.Submit(submit.WithSource(ctx, source), [][]byte{proof})
-	if err == nil {
-		err = in.Node.ReadCurrent(ctx, read)
+	if err := s.submit(ctx, proof); err != nil {
+		return standing, err
 	}
-	if err != nil || inv.Node == node {
-		return inv, err
-	}
-	return p2p.Invitation{}, refusalOf(&decided[0])
+	err = s.cfg.Node.ReadCurrent(ctx, readStanding)
+	return standing, err
 }
 
-// refusalOf explains why a proof did not make the caller a member.
-func refusalOf(d *submit.Decided) error {
-	switch r := &d.Receipt; {
-	case d.Reject != nil:
-		return refuse("%v", d.Reject)
-	case r.Accepted():
-		return refuse("the proof names another node")
-	case r.Code == pci.RejectRoleViolation:
-		return refuse("%s; %s", r.Reason, askOperator)
-	default:
-		return refuse("%s", r.Message())
+// check calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
+// the region's current state confirms it.
+func (s *Server) check(ctx context.Context, fn func(*fsm.View) error) error {
+	if s.cfg.Node.Read(fn) == nil {
+		return nil
 	}
+	if !s.doubts.Allow() {
+		return &p2p.Fault{Code: "busy", Detail: "too many unknown peers ask to join"}
+	}
+	return s.cfg.Node.ReadCurrent(ctx, fn)
 }
 
-// invitation returns the invitation that a token has made. Node is zero if no node has used the token.
-func (in *Inviter) invitation(v *fsm.View, token federation.Key) (p2p.Invitation, error) {
-	t, err := v.Token(token)
+func (s *Server) standing(v *fsm.View, key federation.Key) (p2p.Standing, error) {
+	held, err := v.GrantByKey(key)
+	if errors.Is(err, fsm.ErrNotFound) {
+		err = because(grant.ReasonUnknown)
+	}
 	if err != nil {
-		return p2p.Invitation{}, err
+		return p2p.Standing{}, err
 	}
-	return p2p.Invitation{
-		Federation:    in.Node.Document().Name,
-		Region:        in.Region,
-		Node:          t.Node,
-		Role:          p2p.RoleMember,
-		ExpiresMillis: t.UntilMillis,
-		Operator:      t.Operator,
-		Token:         token,
+
+	now := s.nowMillis()
+	return p2p.Standing{
+		Name:          held.Name,
+		Role:          held.Role,
+		State:         held.StateAt(now),
+		Reason:        held.Refusal(now),
+		Owner:         held.Owner,
+		ExpiresMillis: held.ExpiresMillis,
+		Leased:        held.Leased,
+		Accepted:      held.StateAt(now) == grant.Active || held.RoleAt(now) != "",
 	}, nil
 }
 
-// InLedger implements [p2p.AccessConfig.InLedger].
-func (in *Inviter) InLedger(claimed p2p.Invitation) bool {
-	var inv p2p.Invitation
-	err := in.Node.Read(func(v *fsm.View) (err error) {
-		inv, err = in.invitation(v, claimed.Token)
+// checkProof returns the proof to submit, or nil if the ledger has its effect already.
+func (s *Server) checkProof(ctx context.Context, caller federation.Key, raw []byte) (*pci.Envelope, error) {
+	proof, err := pci.Decode(raw)
+	if err != nil || proof.Verify() != nil {
+		return nil, refusef("the request has no valid proof")
+	}
+
+	var isDone func(*fsm.View, federation.Key, *pci.Envelope) (bool, error)
+	switch proof.Payload.Action {
+	case action.AccessJoin:
+		isDone = s.checkJoin
+	case action.AccessRenew, action.AccessRelease:
+		isDone = s.checkLease
+	default:
+		return nil, refusef("this protocol takes only proofs that join, or that renew or release a lease")
+	}
+
+	done := false
+	err = s.check(ctx, func(v *fsm.View) (err error) {
+		done, err = isDone(v, caller, proof)
 		return err
 	})
-	return err == nil && inv == claimed && inv.Node != federation.Key{}
+	if done {
+		proof = nil
+	}
+	return proof, err
+}
+
+func (s *Server) checkJoin(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
+	newcomer, joined, err := v.CheckJoin(proof, s.nowMillis())
+	if denied, ok := errors.AsType[*pci.Reject](err); ok {
+		return false, refusef("%s", denied.Detail)
+	}
+	if err != nil {
+		return false, err
+	}
+	if newcomer != caller {
+		return false, refusef("the proof names another key than that of this connection")
+	}
+
+	// A holder that restarts has just released its lease, and this node may not know that yet.
+	standing, _ := s.standing(v, caller) // a newcomer has none
+	return joined && !standing.Leased, nil
+}
+
+func (s *Server) checkLease(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
+	if proof.Sender.PublicKey != caller {
+		return false, refusef("the proof names another key than that of this connection")
+	}
+
+	standing, err := s.standing(v, caller)
+	switch {
+	case err != nil:
+		return false, err
+	case standing.State == grant.Active:
+		return !standing.Leased, nil
+	case proof.Payload.Action == action.AccessRelease:
+		return true, nil
+	default:
+		return false, because(standing.Reason)
+	}
+}
+
+// grantOpenly returns the operator's proof that makes a node a member, or nil if it is one.
+func (s *Server) grantOpenly(node federation.Key, loopback bool) (proof *pci.Envelope, err error) {
+	if s.cfg.Open == nil || !loopback {
+		return nil, refusef("this node admits new members only with an invitation: %s. "+
+			"To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
+	}
+	if _, err := s.Member(p2p.PeerID(node)); !errors.Is(err, p2p.ErrStranger) {
+		return nil, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if !s.openly[node] && len(s.openly) >= OpenMembersMax {
+		return nil, refusef("this node has admitted %d members without an invitation, "+
+			"and admits no more until it is restarted: %s", OpenMembersMax, askOperator)
+	}
+	s.openly[node] = true
+
+	doc := s.cfg.Node.Document()
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: node}}}
+	data, err := pci.FromGo(batch.Data(doc, s.cfg.Region))
+	if err != nil {
+		return nil, err
+	}
+	return pci.Sign(pci.Draft{
+		AgentType: pci.AgentSAT, AgentID: outcome.OperatorID(s.cfg.Open.Public()), Timestamp: s.cfg.Wall(),
+		Action: action.AccessGrant, Data: data, PolicyHash: doc.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
+	}, s.cfg.Open)
+}
+
+func (s *Server) submit(ctx context.Context, proof *pci.Envelope) error {
+	// The signer pays for a refusal. It chooses the id in the proof, and could name another's address there.
+	source := "access " + federation.Key(proof.Sender.PublicKey).String()
+	decided, err := s.cfg.Node.Submit(submit.WithSource(ctx, source), [][]byte{proof.Canonical()})
+	if err != nil {
+		return err
+	}
+
+	switch receipt := &decided[0].Receipt; {
+	case decided[0].Reject != nil:
+		return refusef("%v", decided[0].Reject)
+	case receipt.Accepted() || receipt.Reason == grant.ReasonUnchanged:
+		return nil
+	case receipt.Code == pci.RejectPolicyMismatch:
+		return &p2p.Fault{Code: "document", Detail: "the federation document has just changed"}
+	default:
+		return &refusal{receipt.Reason, cmp.Or(grant.Sentence(receipt.Reason), receipt.Message())}
+	}
 }

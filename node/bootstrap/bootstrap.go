@@ -163,8 +163,6 @@ func (f *Federation) newRegion(shape Shape, name string, generation int64) feder
 		f.homes = append(f.homes, newHome{
 			home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter},
 			keys,
-			home.FileBootstrap,
-			[]byte(bootstrapText),
 		})
 	}
 
@@ -209,9 +207,6 @@ func (f *Federation) WriteFirstHome(dir string) error { return f.homes[0].write(
 type newHome struct {
 	home.Identity
 	keys map[string]*pci.PrivateKey // by file name
-	// permit is the file that lets the node into its region: a voter's file bootstrap, or a member's invitation.
-	permit     string
-	permitText []byte
 }
 
 func (h *newHome) write(dir string, doc *federation.Document) error {
@@ -219,8 +214,8 @@ func (h *newHome) write(dir string, doc *federation.Document) error {
 	err = errors.Join(err, saveKeys(dir, h.keys),
 		durable.Create(filepath.Join(dir, home.FileDocument), append(doc.Canonical(), '\n'), fileMode),
 		durable.Create(filepath.Join(dir, home.FileNode), append(identity, '\n'), fileMode))
-	if err == nil { // an unfinished home must not found or join a region
-		err = durable.Create(filepath.Join(dir, h.permit), h.permitText, fileMode)
+	if err == nil && h.Role == home.RoleVoter { // an unfinished home must not found a region
+		err = durable.Create(filepath.Join(dir, home.FileBootstrap), []byte(bootstrapText), fileMode)
 	}
 	if err != nil {
 		return fmt.Errorf("make the home of %s: %w", h.Name, err)

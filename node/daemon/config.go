@@ -33,15 +33,18 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
+	if err := o.setJoin(&cfg); err != nil {
+		return cfg, err
+	}
+
 	cfg.Home = o.home
-	if cfg.Home == "" && (len(o.join) == 0 || o.homeFrom != "") {
+	if cfg.Home == "" && (len(cfg.Join) == 0 || o.homeFrom != "") {
 		return cfg, usage.Errorf(
 			"--data-dir is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
 	}
 
 	cfg.Listen = o.listen
 	cfg.Announce = o.announce
-	cfg.Join = o.join
 	cfg.PortMap = o.portMap
 	cfg.HTTP = o.http
 	cfg.Socket = true
@@ -67,9 +70,6 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		}
 	}
 
-	if _, err := o.enrollment(&cfg); err != nil {
-		return cfg, err
-	}
 	if cfg.TLS, err = o.tlsConfig(); err != nil {
 		return cfg, err
 	}

@@ -11,11 +11,13 @@ import (
 	"runtime/pprof"
 	"time"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 )
@@ -40,7 +42,7 @@ type Program struct {
 // Daemon is a node that runs from options.
 type Daemon struct {
 	Node *node.Node
-	// Enrolled is the node's home if the node is a member that has joined over the network, and otherwise "".
+	// Enrolled is the node's home if the node is a member that has joined without an invitation, and otherwise "".
 	Enrolled string
 
 	given       *Options // on the command line
@@ -106,28 +108,62 @@ func (d *Daemon) CatchUp(ctx context.Context) error {
 	return nil
 }
 
-// enrollment returns the options with which a node asks to become a member.
-func (o *Options) enrollment(cfg *node.Config) (asked join.Config, err error) {
-	asked = join.Config{Addresses: cfg.Join, Pin: cfg.Pin, NewHost: p2p.NewHost, Log: cfg.Log}
-	if text := o.joinToken; text != "" {
-		if asked.Token, err = join.ParseToken(text); err != nil {
-			return asked, usage.Errorf("--join-token: %w", err)
+// setJoin sorts the values of --join into addresses and an invitation. Addresses beside an invitation are further
+// ways to its region.
+func (o *Options) setJoin(cfg *node.Config) (err error) {
+	given := o.join
+	if fromEnv := os.Getenv(invitation.Env); len(given) == 0 && fromEnv != "" {
+		given = []string{fromEnv}
+	}
+
+	for _, text := range given {
+		_, notAFile := os.Stat(text)
+		if notAFile != nil && !invitation.Is(text) {
+			cfg.Join = append(cfg.Join, text)
+			continue
+		}
+
+		if cfg.Invitation != nil {
+			return usage.Errorf("--join: a node takes one invitation")
+		}
+		cfg.Invitation, err = invitation.Read(text)
+		if err == nil {
+			err = cfg.Invitation.For(grant.Member, grant.Voter)
+		}
+		if err != nil {
+			return usage.Errorf("--join: %w", err)
 		}
 	}
-	return asked, nil
+
+	if line := cfg.Invitation; line != nil {
+		cfg.Join = append(cfg.Join, line.Addresses...)
+		line.Addresses = cfg.Join
+	}
+	return nil
+}
+
+// enrollment returns the options with which a node asks to join.
+func (o *Options) enrollment(cfg *node.Config) join.Config {
+	asked := join.Config{
+		Line:      cfg.Invitation,
+		Addresses: cfg.Join,
+		Pin:       cfg.Pin,
+		Listen:    cfg.Listen,
+		Announce:  cfg.Announce,
+		Waiting:   func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
+		NewHost:   p2p.NewHost,
+		Log:       cfg.Log,
+	}
+	if len(asked.Listen) == 0 {
+		asked.Listen = ListenDefault(PortDefault)
+	}
+	return asked
 }
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no home, the node gets one in
 // the folder that homes returns.
 func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
-	asked, err := d.started.enrollment(&cfg)
-	if err != nil {
-		return err
-	}
-	if asked.Token != nil && len(cfg.Join) == 0 {
-		return usage.Errorf("--join-token needs --join: copy the whole line that `bizra federation invite` printed")
-	}
-
+	asked := d.started.enrollment(&cfg)
 	start := func(dir string) (err error) {
 		cfg := cfg
 		cfg.Home = dir
@@ -142,7 +178,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 			}
 
 			// If the home cannot be opened, node.Start reports the error.
-			if h, err := home.Open(dir); err == nil && h.Identity.Enrolled && !h.Votes() {
+			if h, err := home.Open(dir); err == nil && h.Identity.Enrolled && h.Identity.Invitation == "" && !h.Votes() {
 				d.Enrolled = dir
 				d.memberDefaults(&cfg)
 			}

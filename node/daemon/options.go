@@ -35,7 +35,7 @@ type Options struct {
 	file, home, homeFrom   string
 	listen, announce, join []string
 	portMap                bool
-	joinToken, pin         string
+	pin                    string
 
 	http, tlsCert, tlsKey string
 	insecureHTTP          bool
@@ -87,9 +87,8 @@ func NewOptions() *Options {
 	flags.BoolVar(&opts.insecureHTTP, "insecure-http", false,
 		"serve other machines without TLS; only behind a proxy or in a private network")
 	flags.StringArrayVar(&opts.join, "join", nil,
-		"multiaddr with /p2p/ID of a node of the federation, or of several, separated by commas")
-	flags.StringVar(&opts.joinToken, "join-token", "",
-		"token that makes this node a member (\"bizra federation invite\" prints it); it needs --join and --pin")
+		"line from \"bizra invite\" or a file with it (default: $BIZRA_INVITATION); "+
+			"or multiaddrs with /p2p/ID of nodes of the federation, separated by commas")
 	flags.Int64Var(&opts.minFree, "min-free", 512,
 		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
 	flags.StringVar(&opts.pin, "pin", "",

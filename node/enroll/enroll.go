@@ -74,7 +74,7 @@ type Admission struct {
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the line or a key is unusable.
 func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcomer) (*Admission, error) {
-	finder, err := meet(ctx, h, line)
+	finder, err := Meet(ctx, h, line)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcome
 	who.Role = line.Role
 	admission := &Admission{Region: line.Region, Finder: finder}
 	for deadline := time.Now().Add(patience); ; {
-		admission.Document = new(federation.Document)
+		admission.Document = finder.Document()
 		proof, err := joinProof(admission.Document, line, who)
 		if err != nil {
 			return nil, err
@@ -101,14 +101,14 @@ func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcome
 	}
 }
 
-// meet returns a finder that has reached a voter of the line's region.
-func meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Finder, error) {
+// Meet returns a finder that has reached a voter of the line's region, or [ErrUnreachable]. It does not use the line.
+func Meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Finder, error) {
 	named, err := p2p.ParseAddresses(h.ID(), line.Addresses)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", invitation.ErrDamaged, err)
 	}
 
-	finder := discover.NewFinder(h, nil, line.Region, named, nil)
+	finder := discover.NewPinnedFinder(h, discover.Pin{Document: line.Document, History: line.History}, line.Region, named)
 	for deadline := time.Now().Add(patience); ; {
 		_, err := finder.Voter(ctx)
 		if err == nil {
@@ -123,7 +123,7 @@ func meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Fi
 		}
 	}
 
-	if name := new(federation.Document).Name; name != line.Federation {
+	if name := finder.Document().Name; name != line.Federation {
 		return nil, fmt.Errorf("the invitation names federation %s, but leads to %s: ask an operator for a new line",
 			line.Federation, name)
 	}

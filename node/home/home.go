@@ -36,7 +36,6 @@ const (
 	FileDocument     = "federation.json"
 	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
-	FileInvitation   = "invitation.json"    // of a member
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FilePeers        = "peers.json"         // address book
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
@@ -60,6 +59,10 @@ type Identity struct {
 	Role    string `json:"role"` // RoleVoter or RoleMember, when the home was created
 	// Enrolled is true if the node has made the home itself, with `bizra node --join`.
 	Enrolled bool `json:"enrolled,omitempty"`
+	// Invitation is the public key of the invitation that the node has used, if any.
+	Invitation string `json:"invitation,omitempty"`
+	// Leased is true if that invitation is reusable, so that the node must renew its place.
+	Leased bool `json:"leased,omitempty"`
 }
 
 // Roles of a home.
@@ -79,8 +82,6 @@ type Home struct {
 	keysMu sync.Mutex // guards Keys while the node runs
 	// Document is nil on a member that has not joined yet.
 	Document *federation.Document
-	// Invitation is nil if the document lists the node.
-	Invitation []byte
 
 	lock io.Closer // held while a node runs; nil in the simulator
 }
@@ -148,7 +149,7 @@ func Fill(dir, from string) error {
 		return err
 	}
 
-	names := []string{FileDocument, FileInvitation, FileBootstrap, FileLogKey, FileCosignKey}
+	names := []string{FileDocument, FileBootstrap, FileLogKey, FileCosignKey}
 	for _, key := range []string{FileLogKey, FileCosignKey} { // later keys have a number in their names
 		later, err := filepath.Glob(filepath.Join(from, strings.TrimSuffix(key, ".key")+"-*.key"))
 		if err != nil {
@@ -253,11 +254,6 @@ func (h *Home) loadOptional() error {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s: %w", h.Path(FileDocument), err)
-	}
-
-	h.Invitation, err = readFile(h.Path(FileInvitation))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
 	}
 	return nil
 }

@@ -61,7 +61,7 @@ func checkUnused(dir string) error {
 		return fmt.Errorf("make a home: %w", err)
 	}
 
-	expected := []string{fileLock, FileNodeKey, FileNode, FileInvitation, "lost+found"}
+	expected := []string{fileLock, FileNodeKey, FileNode, "lost+found"}
 	if _, err := os.Stat(filepath.Join(dir, FileNodeKey)); err == nil { // otherwise the document is somebody else's
 		expected = append(expected, FileDocument)
 	}
@@ -77,15 +77,11 @@ func checkUnused(dir string) error {
 }
 
 // SaveMember writes the files of an invited member.
-func (h *Home) SaveMember(who Identity, d *federation.Document, invitation []byte) error {
+func (h *Home) SaveMember(who Identity, d *federation.Document) error {
 	h.Identity = who
-	h.Invitation = invitation
 	identity, err := json.Marshal(who)
 	if err == nil {
 		err = h.SaveDocument(d)
-	}
-	if err == nil {
-		err = durable.Replace(h.Path(FileInvitation), append(invitation, '\n'))
 	}
 	if err == nil { // last, because it makes the folder a home
 		err = durable.Replace(h.Path(FileNode), append(identity, '\n'))

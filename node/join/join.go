@@ -1,9 +1,8 @@
-// Package enroll makes a new node a member of a region over the network.
+// Package join makes the home of a node that joins a region over the network, as `bizra node --join` does.
 //
-// [Run] is the new node's side: it creates a home, fetches the federation document and asks for an invitation.
-// [Inviter] is the region's side. It invites the one node that the ledger names for a join token, or any node of its
-// own machine if membership is open. A token's secret never leaves the new node, and an interrupted attempt can be
-// repeated. The package never makes a voter.
+// The node makes its own key, and uses an invitation or a region's open membership. A future voter waits here until
+// operators accept it. A refusal leaves nothing behind, an interrupted attempt can be repeated, and a finished home
+// needs neither the region nor a valid invitation to start again. The package does not start the node.
 package join
 
 import (
@@ -14,39 +13,50 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 )
 
 const (
-	patience   = time.Minute // for a region that has answered but cannot decide yet, for example during an election
-	retryPause = time.Second
-	homesMax   = 64 // for one address
-	idTail     = 8  // characters of a peer ID in a name
+	patience    = time.Minute // for a region that has answered but cannot decide yet, for example during an election
+	retryPause  = time.Second
+	resumePause = 5 * time.Second
+	homesMax    = 64 // for one address
+	idTail      = 8  // characters of a peer ID in a name
 )
 
 // Config configures [Run].
 type Config struct {
-	Addresses []string        // with /p2p/ID; the node joins the region of the peer that answers
-	Pin       *[32]byte       // digest that the document must have; may be nil without a token
-	Token     *pci.PrivateKey // nil asks for open membership
-	NewHost   func(p2p.Config) (host.Host, error)
-	Log       *slog.Logger
+	// Line is an invitation for a member or a voter. Without one, the node asks for open membership.
+	Line      *invitation.Line
+	Addresses []string  // with /p2p/ID; those of the line, if there is one
+	Pin       *[32]byte // digest that the document must have without a line; may be nil
+
+	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
+	Listen, Announce []string
+	// Waiting is called when a future voter begins to wait for the operators.
+	Waiting func(fingerprint string)
+
+	NewHost func(p2p.Config) (host.Host, error)
+	Log     *slog.Logger
 }
 
-// InDefaultHome calls use with a home below root that the same options find again. A token has one home. Without a
-// token, the first address has several, and InDefaultHome takes the next one as long as use returns [home.ErrInUse].
+// InDefaultHome calls use with a home below root that the same options find again. With a line, that is the home of
+// this machine's server. Otherwise the first address has several, and InDefaultHome takes the next one as long as use
+// returns [home.ErrInUse].
 func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
-	if cfg.Token != nil {
-		return use(filepath.Join(root, fmt.Sprintf("token-%.4x", cfg.Token.Public())))
+	if cfg.Line != nil {
+		return use(home.Default(root))
 	}
 
 	target, err := p2p.ParseAddress(cfg.Addresses[0])
@@ -79,164 +89,201 @@ func Running(root string) string {
 
 func tail(id string) string { return id[len(id)-idTail:] }
 
-// Run makes dir the home of a member. If it is a home already, Run only checks its federation, or uses the token to
-// renew its invitation.
+// Run makes dir the home of a member, unless it is one already. It has the errors of [enroll.Redeem].
 func Run(ctx context.Context, dir string, cfg Config) (err error) {
-	if cfg.Token != nil && cfg.Pin == nil {
-		return errors.New("a token needs the digest of the federation document in --pin: " +
-			"copy the whole line that `bizra federation invite` printed")
-	}
-
 	locked, fresh, err := home.LockNew(dir)
 	if err != nil {
 		return home.WithAdvice(dir, err)
 	}
 	defer func() { err = errors.Join(err, locked.Unlock()) }()
 
-	hasNothingToAsk := locked.Identity.Role != "" && (cfg.Token == nil || locked.Invitation == nil)
-	if hasNothingToAsk && (!locked.Identity.Enrolled || locked.Document == nil || locked.Votes()) {
+	a := &applicant{Config: cfg, home: locked, keepKey: !fresh}
+	if a.isSettled() {
 		return nil
 	}
 
-	// A member asks again with the token that it has used, because the first answer may have come from a Byzantine
-	// peer. It can start without an answer.
-	held, _ := p2p.ParseInvitation(locked.Invitation) // zero if there is none
-	again := cfg.Token != nil && held.Token == cfg.Token.Public()
+	err = a.run(ctx)
+	if err != nil && !a.keepKey && !a.hasHome() {
+		return errors.Join(err, locked.Discard())
+	}
+	return err
+}
 
-	a := &applicant{Config: cfg, home: locked}
-	if a.host, err = cfg.NewHost(p2p.Config{Key: locked.NodeKey}); err != nil {
+type applicant struct {
+	Config
+	home    *home.Home
+	host    host.Host
+	keepKey bool // the ledger may give it a role
+}
+
+func (a *applicant) hasHome() bool { return a.home.Identity.Role != "" }
+
+// invitation returns the public key of the line.
+func (a *applicant) invitation() string { return federation.Key(a.Line.Key().Public()).String() }
+
+// isSettled reports whether the home can start without a question to the region.
+func (a *applicant) isSettled() bool {
+	switch {
+	case !a.hasHome():
+		return false
+	case a.Line != nil:
+		return a.home.Identity.Invitation == a.invitation()
+	default:
+		return !a.home.Identity.Enrolled || a.home.Votes()
+	}
+}
+
+func (a *applicant) run(ctx context.Context) (err error) {
+	// A future voter listens now, so that a port in use is an error before the invitation is spent.
+	cfg := p2p.Config{Key: a.home.NodeKey}
+	if a.Line != nil && a.Line.Role == grant.Voter {
+		cfg.Listen = a.Listen
+		cfg.Announce = a.Announce
+	}
+	if a.host, err = a.NewHost(cfg); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.host.Close()) }()
 
-	if hasNothingToAsk {
-		return a.checkFederation(ctx)
-	}
-
-	for deadline := time.Now().Add(patience); ; {
-		err := a.try(ctx)
-		switch {
-		case err == nil || again:
-			return nil
-		case fresh && !a.spent && !errors.Is(err, errUndecided):
-			// The home is new and no proof was sent, so the ledger cannot name its key.
-			return errors.Join(err, locked.Discard())
-		case !errors.Is(err, errUndecided) || time.Now().After(deadline):
-			return err
-		}
-
-		cfg.Log.Warn("not joined yet; trying again", "error", err)
-		if periodic.Sleep(ctx, retryPause) != nil {
-			return err
-		}
-	}
-}
-
-var errUndecided = errors.New(
-	"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
-
-type applicant struct {
-	Config
-	home  *home.Home
-	host  host.Host
-	asked bool // a peer has sent the document before
-	spent bool // a proof was sent, so the ledger may name this node's key, which must then be kept
-}
-
-// try asks once for an invitation, and saves it in the home. The error matches errUndecided if another attempt may
-// succeed.
-func (a *applicant) try(ctx context.Context) error {
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
-		Addresses: a.Addresses,
-		Region:    a.home.Identity.Region,
-		Pin:       a.Pin,
-		Once:      true,
-		Logger:    a.Log,
-	})
-	switch {
-	case errors.Is(err, p2p.ErrPin):
-		return fmt.Errorf("%w: this is another federation, or its document has changed; "+
-			"ask an operator for a new line (`bizra federation invite`)",
-			err)
-	case err != nil && (a.asked || errors.Is(err, p2p.ErrBusy)):
-		return fmt.Errorf("%w: %w", errUndecided, err)
-	case err != nil:
-		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its "+
-			"start, or from `bizra status`",
-			err)
-	}
-
-	a.asked = true
-	doc := joined.Document
-	if own := a.home.Document; a.home.Identity.Role != "" && own != nil && !continues(doc, own) {
-		return fmt.Errorf("%s belongs to another federation, or has a newer document: name a new home with --data-dir",
-			a.home.Dir)
-	}
-
-	proof, err := a.proof(joined)
-	if err != nil {
+	if err := a.checkFederation(ctx); err != nil {
 		return err
 	}
 
-	inv, err := p2p.ApplyForInvitation(ctx, a.host, joined, proof)
-	if errors.Is(err, p2p.ErrInvitation) {
-		return fmt.Errorf("join region %s of %s: %w", joined.Region, doc.Name, err)
+	hasJoined := a.home.Identity.Enrolled || a.home.Votes()
+	switch {
+	case hasJoined && a.Line != nil:
+		a.Log.Warn("this node has joined already, and does not use the new invitation; "+
+			"to join as a new node, name an empty folder with --data-dir", "data_dir", a.home.Dir)
+		return nil
+	case hasJoined:
+		return nil
+	case a.Line != nil:
+		return a.useLine(ctx)
+	default:
+		return a.askOpenly(ctx)
 	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", errUndecided, err)
-	}
-
-	who := home.Identity{
-		Version:  1,
-		Name:     joined.Region + "-" + tail(a.host.ID().String()),
-		Region:   joined.Region,
-		Role:     home.RoleMember,
-		Enrolled: true,
-	}
-
-	// A home that renews its invitation keeps its identity.
-	return a.home.SaveMember(cmp.Or(a.home.Identity, who), doc, inv.Canonical())
 }
 
 // checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A
-// member must be able to start while the peer is down, behind or ahead, so only another document of the same version
-// counts.
+// member must be able to start while the peer is down, behind or ahead, so of its documents only another one of the
+// same version counts.
 func (a *applicant) checkFederation(ctx context.Context) error {
 	own := a.home.Document
+	if own == nil {
+		return nil
+	}
+	if a.Line != nil && (a.Line.Federation != own.Name || a.Line.Region != a.home.Identity.Region) {
+		return fmt.Errorf("%s belongs to %s/%s, and the invitation is for %s/%s: name a new folder with --data-dir",
+			a.home.Dir, own.Name, a.home.Identity.Region, a.Line.Federation, a.Line.Region)
+	}
+
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
 	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
 		return fmt.Errorf("%s belongs to another federation than the node at that address: "+
-			"name a new home with --data-dir, or delete this one",
+			"name a new folder with --data-dir, or delete this one",
 			a.home.Dir)
 	}
 	return nil
 }
 
-// proof signs the proof that uses the token, if there is one.
-func (a *applicant) proof(joined *p2p.Joined) ([]byte, error) {
-	if a.Token == nil {
-		return nil, nil
-	}
-
-	draft, err := fsm.JoinDraft(joined.Document, joined.Region, a.Token.Public(), a.home.NodeKey)
+func (a *applicant) useLine(ctx context.Context) error {
+	admission, err := a.redeem(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	env, err := pci.Sign(draft, a.Token)
-	if err != nil {
-		return nil, err
+	a.keepKey = true
+	if !admission.Accepted {
+		a.Waiting(invitation.Fingerprint(a.home.NodeKey.Public()))
+		admission.Standing, err = enroll.AwaitAccepted(ctx, a.host, admission.Finder)
+		if err != nil {
+			// A key that was turned down never counts again, so the next invitation needs a new one.
+			a.keepKey = !errors.Is(err, enroll.ErrRefused)
+			return err
+		}
 	}
 
-	a.spent = true
-	return env.Canonical(), nil
+	who := newIdentity(admission.Standing, admission.Region)
+	who.Invitation = a.invitation()
+
+	// A restored home keeps its document, and gets the later ones from the ledger.
+	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Document))
 }
 
-// continues reports whether d may be the same document as own, or a later version of it.
-func continues(d, own *federation.Document) bool {
-	if d.Version == own.Version+1 {
-		return d.Previous == own.Digest()
+// redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node
+// that was restarted while it waited goes on waiting.
+func (a *applicant) redeem(ctx context.Context) (*enroll.Admission, error) {
+	who := enroll.Newcomer{Key: a.home.NodeKey}
+	if a.Line.Role == grant.Voter {
+		who.Addresses = reportable(p2p.OwnAddresses(a.host))
 	}
-	isLater := d.Name == own.Name && d.Version > own.Version
-	return d.Digest() == own.Digest() || isLater
+
+	resumes := a.keepKey && !a.hasHome()
+	for {
+		admission, err := enroll.Redeem(ctx, a.host, a.Line, who)
+		undecided := errors.Is(err, enroll.ErrUndecided)
+		a.keepKey = a.keepKey || undecided
+		if resumes && errors.Is(err, enroll.ErrRefused) {
+			return nil, fmt.Errorf("%w (to begin again with a new key, delete %s)", err, a.home.Dir)
+		}
+
+		mayPass := undecided || errors.Is(err, enroll.ErrUnreachable)
+		if !resumes || !mayPass {
+			return admission, err
+		}
+
+		a.Log.Warn("not joined yet; trying again", "error", err)
+		if periodic.Sleep(ctx, resumePause) != nil {
+			return nil, err
+		}
+	}
+}
+
+// reportable returns the addresses of a voter for the ledger. Loopback counts only if there is nothing else.
+func reportable(own []string) []string {
+	if !p2p.OnLoopback(own) {
+		own = slices.DeleteFunc(own, func(address string) bool { return p2p.OnLoopback([]string{address}) })
+	}
+	return own[:min(len(own), federation.AddressesMax)]
+}
+
+// askOpenly joins the region of the first peer that answers, and believes its document.
+func (a *applicant) askOpenly(ctx context.Context) error {
+	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Pin: a.Pin, Once: true, Logger: a.Log})
+	if errors.Is(err, p2p.ErrPin) {
+		return fmt.Errorf("%w: this is another federation, or its document has changed", err)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its "+
+			"start, or from `bizra status`",
+			err)
+	}
+
+	for deadline := time.Now().Add(patience); ; {
+		answer, err := enroll.Apply(ctx, a.host, joined.From, p2p.Application{Open: true})
+		if errors.Is(err, enroll.ErrRefused) {
+			return fmt.Errorf("join region %s of %s: %w", joined.Region, joined.Document.Name, err)
+		}
+
+		a.keepKey = true
+		if err == nil {
+			return a.home.SaveMember(newIdentity(answer.Standing, joined.Region), joined.Document)
+		}
+
+		a.Log.Warn("not joined yet; trying again", "error", err)
+		if time.Now().After(deadline) || periodic.Sleep(ctx, retryPause) != nil {
+			return fmt.Errorf("%w: %w", enroll.ErrUndecided, err)
+		}
+	}
+}
+
+func newIdentity(standing enroll.Standing, region string) home.Identity {
+	return home.Identity{
+		Version:  1,
+		Name:     standing.Name,
+		Region:   region,
+		Role:     home.RoleMember,
+		Enrolled: true,
+		Leased:   standing.Leased,
+	}
 }

@@ -217,7 +217,6 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	for i := range r.Report.Nodes {
 		asking.Go(func() error {
 			n := &r.Report.Nodes[i]
-			r.introduce(ctx, n.id)
 			switch s, err := asker.Status(ctx, n.id); {
 			case errors.Is(err, p2p.ErrCallRefused):
 				n.Error = "it runs, but does not know this node"
@@ -256,30 +255,6 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 			ErrMajorityAlive, names, running, voters)
 	}
 	return nil
-}
-
-// introduce sends a member's invitation to a node, which would not answer otherwise. It does nothing on a voter.
-func (r *Recovery) introduce(ctx context.Context, to peer.ID) {
-	if r.home.Invitation == nil {
-		return
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, recoveryAskTimeout)
-	defer cancel()
-
-	cfg := p2p.JoinConfig{
-		Region:     r.home.Identity.Region,
-		Invitation: r.home.Invitation,
-		Logger:     slog.New(slog.DiscardHandler),
-	}
-
-	for _, a := range r.host.Peerstore().Addrs(to) {
-		cfg.Addresses = append(cfg.Addresses, fmt.Sprintf("%s/p2p/%s", a, to))
-	}
-
-	if _, err := p2p.Join(ctx, r.host, cfg); err != nil {
-		r.log.Debug("a node does not accept this node's invitation", "peer", to, "error", err)
-	}
 }
 
 // findNodes lists the other nodes of the region with their addresses. It returns the number of voters.

@@ -146,8 +146,7 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
-		client.ExpiresInvitation: "Run `bizra federation invite`, and start the node again with the options that it " +
-			"prints, and --data-dir.",
+		client.ExpiresInvitation:  "Run `bizra invite member`, and start a new node with the line that it prints.",
 	}
 	for _, e := range s.Expiries {
 		at, err := time.Parse(time.RFC3339, e.At)

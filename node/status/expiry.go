@@ -5,7 +5,8 @@ import (
 	"crypto/x509"
 	"time"
 
-	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -20,9 +21,13 @@ func expiring() []string { return []string{wire.ExpiresCertificate, wire.Expires
 // expiry returns when one of [expiring] ends. ok is false if the node has none.
 func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 	switch {
-	case what == wire.ExpiresInvitation && rp.Home.Invitation != nil && rp.Roster.Raft() == nil: // a voter needs none
-		inv, err := p2p.ParseInvitation(rp.Home.Invitation)
-		return time.UnixMilli(inv.ExpiresMillis), err == nil
+	case what == wire.ExpiresInvitation && rp.Roster.Raft() == nil: // a voter needs none
+		held, err := fsm.Query(rp.State, func(v *fsm.View) (*grant.Grant, error) {
+			return v.GrantByKey(rp.Home.NodeKey.Public())
+		})
+		if err == nil && held.Role == grant.Member && held.ExpiresMillis != 0 && !held.Leased {
+			return time.UnixMilli(held.ExpiresMillis), true
+		}
 	case what == wire.ExpiresCertificate && rp.TLS != nil:
 		for _, der := range rp.certificateChain() { // an intermediate certificate may end first
 			if c, err := x509.ParseCertificate(der); err == nil && (!ok || c.NotAfter.Before(at)) {

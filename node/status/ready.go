@@ -30,16 +30,8 @@ func (rp *Reporter) NotReady() string {
 	s, open := rp.Member.Status()
 	switch {
 	case !open || !s.Following:
-		if err := rp.checkInvitation(); err != nil {
-			return "the region refuses this member: " + err.Error() +
-				". Ask an operator to run `bizra federation invite`, and start the node again with the options that " +
-				"it prints, and --data-dir " + rp.Home.Dir
-		}
-
-		// A member cannot learn of the document that has ended its membership.
-		if strings.Contains(s.LastError, p2p.ErrCallRefused.Error()) {
-			return "the region refuses this member. If that lasts, its key is retired or the operator who invited it " +
-				"was removed: ask an operator"
+		if why := rp.PeerManager.Refusal(); why != "" {
+			return "the region refuses this member: " + why
 		}
 		return "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
@@ -72,18 +64,6 @@ func (rp *Reporter) voterNotReady(r *region.Region) string {
 		return fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d", rp.ledgerSize())
 	}
 	return ""
-}
-
-// checkInvitation returns an error if the member's invitation is not valid under the current document.
-func (rp *Reporter) checkInvitation() error {
-	if rp.Home.Invitation == nil {
-		return nil // the document lists the node
-	}
-	inv, err := p2p.ParseInvitation(rp.Home.Invitation)
-	if err != nil {
-		return err
-	}
-	return inv.Verify(rp.Roster.Document(), rp.Wall())
 }
 
 // ledgerSize returns the number of entries in the ledger, or 0 if it cannot be read.

@@ -5,6 +5,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/hex"
@@ -136,7 +137,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		Program:    rp.Program,
 		Federation: doc.Name,
 		Region:     rp.Home.Identity.Region,
-		Node:       rp.Home.Identity.Name,
+		Node:       cmp.Or(rp.Roster.Name(rp.Roster.Self), rp.Home.Identity.Name),
 		NodeKey:    key.String(),
 		PeerID:     rp.Host.ID().String(),
 		Role:       wire.RoleMember,

@@ -3,18 +3,9 @@ package status
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/member"
-	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -54,34 +45,5 @@ func TestAlarms(t *testing.T) {
 		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
 	}) {
 		t.Error("an alarm that is past is kept, or one that is none")
-	}
-}
-
-// TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can
-// explain this.
-func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
-	fed := fsmtest.New(1, 1)
-	key := fsmtest.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{
-		Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-	}, fsmtest.Key("an operator that was removed"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	n := &Reporter{
-		Home:    &home.Home{Invitation: inv.Canonical()},
-		Wall:    time.Now,
-		Failure: func() error { return nil },
-		Member:  new(member.Member),
-		Roster: &voters.Roster{
-			Changes:  func() p2p.VoterChanges { return p2p.VoterChanges{} },
-			Document: func() *federation.Document { return fed.Document },
-			Raft:     func() *region.Region { return nil },
-		},
-	}
-	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
-		t.Errorf("it says %q", why)
 	}
 }

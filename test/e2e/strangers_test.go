@@ -166,23 +166,6 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 	h := dialed(t, homeKey(t, other.Voters[0].Home), target)
 	refusesAllButJoin(t, h, target)
 
-	// An invitation by the other federation's operator has no effect here.
-	operator, err := pci.LoadKey(other.Operator)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), Patience)
-	defer cancel()
-	_, err = p2p.Join(ctx, h, p2p.JoinConfig{
-		Addresses:  []string{target.Ready.Address},
-		Region:     r.Name,
-		Invitation: invitation(t, r.Name, h, operator),
-	})
-	var fault *p2p.Fault
-	if !errors.As(err, &fault) || fault.Code != p2p.FaultInvitation {
-		t.Errorf("joining with another federation's invitation: %v", err)
-	}
-
 	// A voter of the other federation that is started with --join of this region does not join it, and says why.
 	lost := other.Voters[1]
 	lost.Start("--join", target.Ready.Address)
@@ -207,38 +190,17 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 	}
 }
 
-// invitation returns an invitation for a host, signed by an operator.
-func invitation(t *testing.T, name string, h host.Host, operator *pci.PrivateKey) []byte {
-	t.Helper()
-	node, err := p2p.NodeKey(h.ID())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	inv, err := p2p.SignInvitation(p2p.Invitation{
-		Federation: name, Region: name, Node: node, Role: p2p.RoleMember,
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
-	}, operator)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return inv.Canonical()
-}
-
 func memberSendsRaft(t *testing.T, r *Region, target *Node) {
-	operator, err := pci.LoadKey(r.Operator)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	h := dialed(t, newKey(t), target)
-	joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
-		Addresses: []string{target.Ready.Address}, Region: r.Name,
-		Invitation: invitation(t, r.Name, h, operator),
+	member := join(t, r, target, "sender")
+	member.Stop()
+	h := dialed(t, homeKey(t, member.Home), target)
+	Await(t, "wait until the node knows the member", func(ctx context.Context) error {
+		joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{target.Ready.Address}, Region: r.Name})
+		if err == nil && joined.Role != p2p.Member.String() {
+			err = fmt.Errorf("it is a %s", joined.Role)
+		}
+		return err
 	})
-	if err != nil || joined.Role != p2p.Member.String() {
-		t.Fatalf("the member was not admitted: %+v, %v", joined, err)
-	}
 
 	// As a member, it may use another protocol of the region.
 	if err := useStream(t, h, target, p2p.ProtocolStatus); gated(err) {

@@ -1,0 +1,80 @@
+package p2p
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+)
+
+func TestMembersBeyondTheLimitKeepTheirRole(t *testing.T) {
+	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
+	a := newAccessWith(t, AccessConfig{Region: "a", Member: everybody}, fsmtest.New(1, 1).Document)
+	for i := range AdmissionsMax + 1 {
+		id := peer.ID(fmt.Sprint(i))
+		if err := a.meet(id); err != nil || a.Role(id) != Member {
+			t.Fatalf("member %d is a %v: %v", i, a.Role(id), err)
+		}
+	}
+
+	if len(a.admitted) != AdmissionsMax {
+		t.Errorf("%d members are remembered, want %d", len(a.admitted), AdmissionsMax)
+	}
+}
+
+// A new member hears of its neighbors before its ledger shows them.
+func TestOnlyTheLedgerMakesAMember(t *testing.T) {
+	other := idOf(t, fsmtest.Key("other"))
+	inLedger := ErrStranger
+	lookups := 0
+	a := newAccessWith(t, AccessConfig{Region: "a", Member: func(peer.ID) (time.Time, error) {
+		lookups++
+		return time.Time{}, inLedger
+	}}, fsmtest.New(1, 1).Document)
+	k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key("self"))))
+	defer k.cancel()
+
+	k.keepForLater([]PeerRecord{{ID: []byte(other), Role: "member", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+	k.RecheckMembers(1)
+	if role := a.Role(other); role != Stranger {
+		t.Errorf("by a voter's word alone it is a %v, want a stranger", role)
+	}
+
+	inLedger = nil
+	k.RecheckMembers(2)
+	if !k.wanted(time.Now())[other] {
+		t.Error("the ledger shows the neighbor now, and it is not dialed")
+	}
+
+	lookups = 0
+	k.RecheckMembers(2)
+	if role := a.Role(other); role != Member || lookups != 0 {
+		t.Errorf("without a change it is a %v after %d lookups, want a member after none", role, lookups)
+	}
+}
+
+func TestOnlyStrangersUseUpTheRate(t *testing.T) {
+	const callers = 200
+	for _, inLedger := range []error{nil, ErrStranger} {
+		synctest.Test(t, func(t *testing.T) {
+			fed, addHost := fsmtest.New(1, 1), hostsInMemory(t)
+			voter := addHost(fed.Nodes["a"][0])
+			cfg := AccessConfig{Region: "a", Member: func(peer.ID) (time.Time, error) { return time.Time{}, inLedger }}
+			manager := newPeerManagerFor(t, voter, newAccessWith(t, cfg, fed.Document), PeerManagerConfig{})
+
+			for i := range callers {
+				caller := addHost(fsmtest.Key(fmt.Sprint("member-", i)))
+				connect(t, caller, voter)
+				_ = Call(t.Context(), caller, voter.ID(), ProtocolJoin, &joinRequest{NoDocument: true}, &joinResponse{})
+			}
+
+			if busy := manager.server.Stats().Busy; (busy > 0) != (inLedger != nil) {
+				t.Errorf("the ledger says %v, and %d of %d callers were turned away", inLedger, busy, callers)
+			}
+		})
+	}
+}
