@@ -30,7 +30,7 @@ type acceptOptions struct {
 func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
 	opts.addVoterFlags(cmd)
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept without asking, and so without comparing fingerprints")
-	cmd.Flags().StringVar(&opts.replace, "replace", "", "`voter` whose place the new one takes")
+	cmd.Flags().StringVar(&opts.replace, "replace", "", "`voter`, or faulty region, whose place the new one takes")
 	restrict(cmd, "replace", &opts.replace, "name the voter to replace", func(name string) bool { return name != "" })
 }
 
@@ -60,6 +60,7 @@ If the region needs several operators, accept prints the command for the next on
 Access ends when the operator who gave it leaves. With --from you take it over, before or after that.`,
 		Example: `  bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
+  bizra access accept us ap af
   bizra access accept ada-laptop.approver
   bizra access accept --from operator-2689`,
 		RunE: opts.onNode(opts.run),
@@ -89,7 +90,7 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 	case isOpenInvitation(first):
 		return opts.follow(cmd, operator, first)
 	case first.Role == string(grant.Region) && first.State != string(grant.Orphaned):
-		return acceptRegions(cmd, operator, names, opts.yes)
+		return opts.acceptRegions(cmd, operator, named...)
 	}
 
 	var voters []wire.Grant
@@ -122,8 +123,8 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 			return nil, usagef("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
 		case isOpenInvitation(g) && len(names) > 1:
 			return nil, usagef("%s is still an invitation: name it alone to wait for its newcomers", name)
-		case opts.replace != "" && g.Role != string(grant.Voter):
-			return nil, usagef("--replace is for a voter, and %s has the role %s", name, g.Role)
+		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
+			return nil, usagef("--replace is for a voter or a region, and %s has the role %s", name, g.Role)
 		}
 		named = append(named, *g)
 	}
@@ -161,7 +162,7 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 	var voters []wire.Grant
 	err := operate.AwaitNewcomers(cmd.Context(), operator.Client, invited, func(g *wire.Grant) (err error) {
 		if g.Role == string(grant.Region) {
-			return acceptRegions(cmd, operator, []string{g.Name}, opts.yes)
+			return opts.acceptRegions(cmd, operator, *g)
 		}
 		voters, err = opts.admit(cmd, operator, g, voters)
 		return err
@@ -222,6 +223,8 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, g *wire.Grant) er
 		question = fmt.Sprintf("Take over %s, with the role %s?", who, g.Role)
 	case g.Role == string(grant.Voter):
 		question = fmt.Sprintf("Give %s the region's keys?", who)
+	case g.Role == string(grant.Region):
+		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?", who, visible(g.Label))
 	case g.Role == string(grant.Approver):
 		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, visible(g.Owner))
 	}

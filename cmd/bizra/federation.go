@@ -20,7 +20,7 @@ func newFederationCommand() *cobra.Command {
   bizra federation show demo/federation.json`,
 		newFederationNewCommand(), newFederationShowCommand(),
 		newChildCommand(),
-		newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand())
+		newFederationProposeCommand(), newFederationApproveCommand())
 }
 
 // trustedDocument reads the document in --federation. Without the flag, it returns nil.

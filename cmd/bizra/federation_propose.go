@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/node/founding"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -167,6 +168,12 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 func showChanges(cmd *cobra.Command, region *client.Client, was, next *federation.Document) {
 	mirrored := operate.MirroredEntries(cmd.Context(), region)
 	changes := operate.RegionChanges(was, next, mirrored)
+	for i := range next.Regions {
+		if r := &next.Regions[i]; r.Generation == next.Version && r.Keeps.Entries == 0 {
+			changes = append(changes, r.Name+": has the fingerprint "+founding.Fingerprint(r))
+		}
+	}
+
 	changes = append(changes, operate.ConstitutionChanges(was, next))
 	note(cmd, "%s", strings.Join(changes, "\n"))
 }

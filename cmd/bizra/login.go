@@ -119,6 +119,9 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	if opts.operatorKey != "" && line.Role != grant.Operator {
 		return usagef("this invitation is for the role %s: leave out --operator-key", line.Role)
 	}
+	if line.Founding {
+		return opts.found(cmd, line)
+	}
 
 	mine, err := opts.begin(cmd, login.Request{
 		Federation: line.Federation,

@@ -19,36 +19,39 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/founding"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newNodeCommand() *cobra.Command {
 	given := daemon.NewOptions()
 	cmd := &cobra.Command{
-		Use:   "node (--join MULTIADDR | --data-dir DIR)",
-		Short: "Run a node, or join a network as a new one",
+		Use:   "node (--init FEDERATION/REGION | --join INVITATION | --data-dir DIR)",
+		Short: "Run a node: found a region, or join one",
 		Args:  takes(),
-		Long: `node runs a node.
+		Long: `node runs a node. The same command line always resumes it. Its data is in ~/.bizra/nodes unless you
+give --data-dir.
 
-With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports,
-fetches the federation document, and follows the ledger. "bizra dev" admits every node of its machine. Other
-federations need the line that "bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --data-dir.
-The same command resumes it. Without a token, it starts a second node if the first one runs.
+With --init, it is the first server of a region. It prints a line for "bizra login", and waits. That login founds a
+closed federation. If --join has a line from "bizra invite region" too, the region asks to join that federation instead.
 
-With --data-dir, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node
-listens, it prints:
+With --join and a line from "bizra invite", it becomes a voter or a member. With --join and a multiaddr, it becomes a
+member of "bizra dev" on this machine, with free ports; the same command starts a second node if the first one runs.
+
+With --data-dir alone, it runs the node of that directory. The voters of "bizra federation new" must all start once
+before their region begins. Give them each other's addresses with --join.
+
+When the node listens, it prints:
 
   listening NAME MULTIADDR HTTP-URL
 
 To stop it, send SIGINT or SIGTERM. It then completes pending requests and hands over leadership. If it stops by
-itself, it says why. "bizra status" shows when its region is ready.
-
-A region begins once all its voters have started. Start the first voter without --join, and the others with --join and
-the address of the first one. Later starts need no --join.`,
-		Example: `  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
-  bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
-  bizra node --data-dir demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \
-      --join /ip4/127.0.0.1/tcp/4421/p2p/12D3KooW…`,
+itself, it says why. "bizra status" shows when its region is ready.`,
+		Example: `  bizra node --init acme/eu
+  bizra node --join bz1…
+  bizra node --init us --join bz1…
+  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
+  bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
 	}
 
@@ -59,15 +62,24 @@ the address of the first one. Later starts need no --join.`,
 }
 
 func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
+	// A node may wait for days before it starts, and `systemctl reload` must not end it meanwhile.
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
+		signal.Ignore(syscall.SIGHUP)
+	}
+
 	given.Note = noter(cmd)
 	d, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: programVersion(),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return newLogger(cmd, level) },
+		Waiting: func(notice founding.Notice) { showWaiting(cmd, notice) },
 		Homes: func() (string, error) {
 			user, err := userdir.FindToChange()
 			return user.Path(userdir.Nodes), err
 		},
 	})
+	if errors.Is(err, context.Canceled) && cmd.Context().Err() != nil {
+		return nil // it was stopped while it waited
+	}
 	if err != nil {
 		return err
 	}

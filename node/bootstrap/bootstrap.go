@@ -1,6 +1,6 @@
 // Package bootstrap makes the files that a federation, a region or a member starts from: documents, keys and homes.
 //
-// [New] bootstraps a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its
+// [New] bootstraps a federation, and [Amend] makes the next version of its
 // document. [Invite] and [NewMember] admit a member. A document is checked before it is written, a key is never
 // overwritten, and a folder that could not be filled is removed again. The package uses no network: package operate
 // proposes a document to a running region.
@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
@@ -36,11 +35,6 @@ const (
 	fileMode = 0o600
 )
 
-// bootstrapText is the content of the file bootstrap, for people who find it.
-const bootstrapText = `This home may bootstrap its region, once. The node deletes this file before its first vote.
-Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra region replace".
-`
-
 // Shape describes the regions to create.
 type Shape struct {
 	Voters          int
@@ -60,7 +54,7 @@ type Federation struct {
 
 // New bootstraps a federation.
 func New(name string, law *constitution.Constitution, shape Shape, regions ...string) (*Federation, error) {
-	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, 0, regions)
+	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, regions)
 }
 
 // Open bootstraps a federation with the built-in constitution that registers unknown agents. Its regions have one
@@ -75,31 +69,13 @@ func Open(name string, shape Shape, regions ...string) (*Federation, error) {
 	return New(name, law, shape, regions...)
 }
 
-// Extend creates a region, and the next version of a document with that region in it. With replace, the region replaces
-// the one of the same name and begins a new ledger.
-func Extend(was *federation.Document, shape Shape, name string, replace bool) (*Federation, error) {
-	if _, known := was.Region(name); known != replace {
-		return nil, usage.Errorf(
-			"the document has the regions %s: choose a new name, or replace one of them with --replace",
-			strings.Join(was.RegionNames(), ", "))
-	}
-	next := was.Next()
-	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
-	f, err := shape.addTo(next, next.Version, []string{name})
-	if err != nil {
-		return nil, err
-	}
-	return f, usage.Mark(was.CheckSuccessor(next))
-}
-
 // addTo creates regions with all their keys, adds them to a document, and checks the result.
-func (s Shape) addTo(doc *federation.Document, generation int64, names []string) (*Federation, error) {
+func (s Shape) addTo(doc *federation.Document, names []string) (*Federation, error) {
 	f := &Federation{Document: doc, Keys: map[string]*pci.PrivateKey{}}
 	for _, name := range slices.Sorted(slices.Values(names)) {
-		doc.Regions = append(doc.Regions, f.newRegion(s, name, generation))
+		doc.Regions = append(doc.Regions, f.newRegion(s, name))
 	}
 
-	slices.SortFunc(doc.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
 	for voter := range s.Addresses {
 		if nodes := f.Nodes(); len(nodes) > 0 && !slices.Contains(nodes, voter) {
 			return nil, usage.Errorf("--address names node %q: the nodes are %s and so on", voter, nodes[0])
@@ -111,7 +87,7 @@ func (s Shape) addTo(doc *federation.Document, generation int64, names []string)
 
 // newRegion returns a region for the federation document. It makes all of the region's keys, and adds its key files and
 // its voters' homes to f.
-func (f *Federation) newRegion(shape Shape, name string, generation int64) federation.Region {
+func (f *Federation) newRegion(shape Shape, name string) federation.Region {
 	addKey := func(dir, name string) federation.Key {
 		key := newKey()
 		f.Keys[filepath.Join(dir, name+".key")] = key
@@ -125,7 +101,6 @@ func (f *Federation) newRegion(shape Shape, name string, generation int64) feder
 		LogKey:          logKey.Public(),
 		CosignKey:       cosignKey.Public(),
 		OperatorsNeeded: int64(shape.OperatorsNeeded),
-		Generation:      generation,
 		Market:          shape.Market,
 	}
 
@@ -155,9 +130,9 @@ func (f *Federation) newRegion(shape Shape, name string, generation int64) feder
 			Addresses: shape.Addresses[voter],
 		})
 		keys := map[string]*pci.PrivateKey{
-			home.FileNodeKey: key,
-			home.KeyFile(home.FileLogKey, generation):    logKey,
-			home.KeyFile(home.FileCosignKey, generation): cosignKey,
+			home.FileNodeKey:   key,
+			home.FileLogKey:    logKey,
+			home.FileCosignKey: cosignKey,
 		}
 
 		f.homes = append(f.homes, newHome{
@@ -215,7 +190,7 @@ func (h *newHome) write(dir string, doc *federation.Document) error {
 		durable.Create(filepath.Join(dir, home.FileDocument), append(doc.Canonical(), '\n'), fileMode),
 		durable.Create(filepath.Join(dir, home.FileNode), append(identity, '\n'), fileMode))
 	if err == nil && h.Role == home.RoleVoter { // an unfinished home must not found a region
-		err = durable.Create(filepath.Join(dir, home.FileBootstrap), []byte(bootstrapText), fileMode)
+		err = durable.Create(filepath.Join(dir, home.FileBootstrap), []byte(home.BootstrapText), fileMode)
 	}
 	if err != nil {
 		return fmt.Errorf("make the home of %s: %w", h.Name, err)

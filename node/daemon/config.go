@@ -36,11 +36,15 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	if err := o.setJoin(&cfg); err != nil {
 		return cfg, err
 	}
+	if err := o.checkInit(&cfg); err != nil {
+		return cfg, err
+	}
 
 	cfg.Home = o.home
-	if cfg.Home == "" && (len(cfg.Join) == 0 || o.homeFrom != "") {
+	makesHome := o.init != "" || len(cfg.Join) > 0
+	if cfg.Home == "" && (!makesHome || o.homeFrom != "") {
 		return cfg, usage.Errorf(
-			"--data-dir is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
+			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join")
 	}
 
 	cfg.Listen = o.listen

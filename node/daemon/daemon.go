@@ -11,11 +11,11 @@ import (
 	"runtime/pprof"
 	"time"
 
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/founding"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/node/join"
@@ -37,6 +37,8 @@ type Program struct {
 	NewLog func(slog.Leveler) *slog.Logger
 	// Homes returns the folder for the homes of nodes that join without the option home.
 	Homes func() (string, error)
+	// Waiting receives what a node with the option init waits for.
+	Waiting func(founding.Notice)
 }
 
 // Daemon is a node that runs from options.
@@ -54,8 +56,8 @@ type Daemon struct {
 	stopTuning  func()
 }
 
-// Start starts a node with the given options, and those that [Options.Settle] adds. With the option join, it first
-// makes a home if there is none.
+// Start starts a node with the given options, and those that [Options.Settle] adds. With the option init or
+// join, it first makes a home if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
 	o, err := given.Settle()
 	if err != nil {
@@ -83,7 +85,13 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	if d.stopProfile, err = o.profile(); err != nil {
 		return nil, err
 	}
-	if err := d.joinAndStart(ctx, cfg, program.Homes); err != nil {
+
+	if o.init != "" {
+		err = d.foundAndStart(ctx, cfg, program)
+	} else {
+		err = d.joinAndStart(ctx, cfg, program.Homes)
+	}
+	if err != nil {
 		return nil, errors.Join(err, d.stopProfile())
 	}
 
@@ -128,7 +136,7 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		}
 		cfg.Invitation, err = invitation.Read(text)
 		if err == nil {
-			err = cfg.Invitation.For(grant.Member, grant.Voter)
+			err = cfg.Invitation.For(o.invitedRoles()...)
 		}
 		if err != nil {
 			return usage.Errorf("--join: %w", err)

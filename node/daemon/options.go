@@ -29,10 +29,12 @@ const (
 // Options are the options of a node. Set them through [Options.Flags].
 type Options struct {
 	// Note receives remarks for the operator. It must not be nil.
-	Note  func(format string, args ...any)
-	flags *pflag.FlagSet
+	Note    func(format string, args ...any)
+	flags   *pflag.FlagSet
+	partial bool // only one setting is being checked, and others may be missing
 
 	file, home, homeFrom   string
+	init                   string
 	listen, announce, join []string
 	portMap                bool
 	pin                    string
@@ -70,7 +72,9 @@ func NewOptions() *Options {
 	flags.SortFlags = false
 	flags.StringVar(&opts.file, "config", "",
 		"configuration file; the command line and the environment override it (\"bizra node --print-config\")")
-	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
+	flags.StringVar(&opts.init, "init", "",
+		"be the first server of `FEDERATION/REGION`, or with --join of a further REGION; with data, it just resumes")
+	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default: a folder in ~/.bizra/nodes)")
 	flags.StringVar(&opts.homeFrom, "data-dir-from", "",
 		"folder to copy into the home if the home is empty, such as a mounted secret")
 	flags.StringArrayVar(&opts.listen, "listen", nil,

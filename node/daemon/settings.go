@@ -202,6 +202,7 @@ func withinEdits(a, b string, n int) bool {
 // check looks for mistakes in this setting, and returns an error with its source.
 func (s setting) check() error {
 	c := NewOptions()
+	c.partial = true
 	if err := s.put(c.flags); err != nil {
 		return err
 	}

@@ -495,3 +495,17 @@ type reasons []error
 
 func (r reasons) Error() string   { return strings.ReplaceAll(errors.Join(r...).Error(), "\n", "; ") }
 func (r reasons) Unwrap() []error { return r }
+
+// DocumentOf returns a version of the document that the region's voters have shown, or nil.
+func (f *Finder) DocumentOf(version int64) *federation.Document {
+	f.mu.Lock()
+	changes := f.history.changes
+	f.mu.Unlock()
+
+	for _, c := range slices.Backward(changes) {
+		if doc, err := federation.Parse(c.Document); err == nil && doc.Version == version {
+			return doc
+		}
+	}
+	return nil
+}

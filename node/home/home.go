@@ -192,7 +192,7 @@ func Open(dir string) (*Home, error) {
 
 	b, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --join MULTIADDR`",
+		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --init` or --join",
 			ErrNoHome, dir, FileNode)
 	}
 	if err != nil {

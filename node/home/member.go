@@ -17,12 +17,13 @@ import (
 
 // LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns
 // a home without an identity, which [Home.SaveMember] completes. fresh is true if this call made the key.
-func LockNew(dir string) (h *Home, fresh bool, err error) {
+// unfinished has patterns of further files that the caller may have left in the folder.
+func LockNew(dir string, unfinished ...string) (h *Home, fresh bool, err error) {
 	h, err = Lock(dir)
 	if !errors.Is(err, ErrNoHome) {
 		return h, false, err
 	}
-	if err := checkUnused(dir); err != nil {
+	if err := checkUnused(dir, unfinished); err != nil {
 		return nil, false, err
 	}
 
@@ -37,7 +38,7 @@ func LockNew(dir string) (h *Home, fresh bool, err error) {
 	if fresh {
 		h.NodeKey, err = pci.GenerateKey()
 		if err == nil {
-			err = errors.Join(h.NodeKey.Save(path), durable.SyncDirs(dir, h.Path("..")))
+			err = errors.Join(h.replaceKey(FileNodeKey, h.NodeKey), durable.SyncDirs(h.Path("..")))
 		}
 	}
 
@@ -48,7 +49,7 @@ func LockNew(dir string) (h *Home, fresh bool, err error) {
 }
 
 // checkUnused creates a folder, or checks that it has only the files of an unfinished home.
-func checkUnused(dir string) error {
+func checkUnused(dir string, further []string) error {
 	if err := CheckOwner(dir); err != nil {
 		return err
 	}
@@ -61,13 +62,17 @@ func checkUnused(dir string) error {
 		return fmt.Errorf("make a home: %w", err)
 	}
 
-	expected := []string{fileLock, FileNodeKey, FileNode, "lost+found"}
+	expected := []string{fileLock, FileNodeKey, FileNode, FileFounding, FileLoginLine, "lost+found"}
 	if _, err := os.Stat(filepath.Join(dir, FileNodeKey)); err == nil { // otherwise the document is somebody else's
-		expected = append(expected, FileDocument)
+		expected = slices.Concat(expected, further, []string{FileDocument})
 	}
 
 	for _, f := range files {
-		if !slices.Contains(expected, strings.TrimSuffix(f.Name(), ".new")) { // see durable.Replace
+		matches := func(pattern string) bool {
+			matched, _ := filepath.Match(pattern, strings.TrimSuffix(f.Name(), ".new")) // see durable.Replace
+			return matched
+		}
+		if !slices.ContainsFunc(expected, matches) {
 			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder",
 				ErrNoHome, dir, FileNode, f.Name())
 		}

@@ -2,6 +2,7 @@ package login
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -173,3 +174,8 @@ func (c *Context) locked(change func() error) error {
 
 	return change()
 }
+
+// BeganWith reports whether the context was made for this [Request.Invitation].
+func (c *Context) BeganWith(invitation string) bool { return c.Origin == originOf(invitation) }
+
+func originOf(invitation string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation))) }

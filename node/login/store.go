@@ -9,7 +9,6 @@ package login
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -166,7 +165,7 @@ func (s Store) Begin(req Request) (*Context, error) {
 		return nil, fmt.Errorf("%q cannot name a context: use lower-case letters, digits and ._@/-, but not %q", name, None)
 	}
 
-	origin := fmt.Sprintf("%x", sha256.Sum256([]byte(req.Invitation)))
+	origin := originOf(req.Invitation)
 	if c, err := s.resume(name, origin); !errors.Is(err, ErrNotFound) {
 		return c, err
 	}

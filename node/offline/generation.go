@@ -52,7 +52,7 @@ func nextGeneration(h *home.Home, was *federation.Document) (*federation.Documen
 	next := was.Next()
 	own, ok := next.Region(h.Identity.Region)
 	if !ok {
-		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra federation extend`",
+		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra invite region`",
 			h.Identity.Region)
 	}
 

@@ -1,0 +1,90 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/founding"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/p2p"
+)
+
+// showWaiting prints what `bizra node --init` waits for.
+func showWaiting(cmd *cobra.Command, notice founding.Notice) {
+	// If nobody reads the output, the operator still finds the line in its file.
+	_ = show(cmd, notice, func(w io.Writer) {
+		if notice.Line == "" {
+			fmt.Fprintf(w, "Waiting to be accepted by %s as %s.\n", notice.Federation, notice.Fingerprint)
+			return
+		}
+
+		fmt.Fprintf(w, "Waiting for the first operator of %s. By %s, run on your own machine:\n\n  bizra login %s\n\n",
+			notice.Name, notice.Expires.Format("15:04 MST"), notice.Line)
+		fmt.Fprintf(w, "The line is secret, and also in %s. It leads to %s; --announce names another address.\n",
+			format.Tilde(notice.File), notice.Addresses[0])
+	})
+}
+
+// found logs in with the line of `bizra node --init`.
+func (opts *loginOptions) found(cmd *cobra.Command, line *invitation.Line) error {
+	store, err := login.Find()
+	if err != nil {
+		return err
+	}
+
+	founder := &founding.Founder{
+		Line:       line,
+		Store:      store,
+		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
+		Passphrase: operatorPassphrase,
+		NewHost:    p2p.NewHost,
+		Waiting: func(fingerprint, resume string) {
+			note(cmd, "Waiting to be accepted by %s as %s. Tell that to the operator who invited you.\n"+
+				"After Ctrl-C, this continues:  bizra login %s", line.Federation, fingerprint, format.Shell(resume))
+		},
+	}
+
+	own, err := founder.Login(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if err := founding.AwaitReady(cmd.Context(), own, programVersion()); err != nil {
+		return err
+	}
+	return showFounded(cmd, own)
+}
+
+func showFounded(cmd *cobra.Command, own *login.Context) error {
+	doc, err := own.Document()
+	if err != nil {
+		return err
+	}
+
+	recovery := founding.RecoveryKeyFile(own)
+	if _, err := os.Stat(recovery); err != nil {
+		recovery = "" // the login is repeated, and the operator has moved the key
+	}
+
+	result := map[string]any{
+		"context":      own.Name,
+		"federation":   own.Federation,
+		"region":       own.Region,
+		"holder":       own.Holder,
+		"digest":       fmt.Sprintf("%x", doc.Digest()),
+		"recovery_key": recovery,
+	}
+
+	return show(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n", own.Federation, own.Region, own.Holder)
+		if recovery != "" {
+			fmt.Fprintf(w, "Move %s offline: it has no passphrase, and can replace every operator.\n",
+				format.Tilde(recovery))
+		}
+		fmt.Fprintln(w, "Add two more servers:  bizra invite voter --uses 2")
+	})
+}

@@ -1,0 +1,83 @@
+package daemon
+
+import (
+	"context"
+	"path/filepath"
+
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/founding"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
+)
+
+// foundAndStart waits until the region of the option init exists, and starts its voter.
+func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Program) error {
+	name, err := founding.ParseName(d.started.init)
+	if err != nil {
+		return err
+	}
+
+	if cfg.Home == "" {
+		nodes, err := program.Homes()
+		if err != nil {
+			return err
+		}
+		cfg.Home = home.Default(nodes)
+	}
+	if cfg.Activity != "" {
+		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+	}
+	if len(cfg.Listen) == 0 {
+		cfg.Listen = ListenDefault(PortDefault)
+	}
+
+	cfg.Listen, err = founding.Wait(ctx, founding.Config{
+		Dir:        cfg.Home,
+		Name:       name,
+		Invitation: cfg.Invitation,
+		Host:       p2p.Config{Listen: cfg.Listen, Announce: cfg.Announce, PortMap: cfg.PortMap, Version: cfg.Version},
+		NewHost:    p2p.NewHost,
+		Notify:     program.Waiting,
+		Log:        cfg.Log,
+	})
+	if err != nil {
+		return err
+	}
+
+	cfg.Invitation = nil // it was for the region; its addresses remain in cfg.Join
+	d.Node, err = node.Start(ctx, cfg)
+	return err
+}
+
+// checkInit checks the option init, and that the invitation fits it.
+func (o *Options) checkInit(cfg *node.Config) error {
+	if o.init == "" {
+		return nil
+	}
+	if _, err := founding.ParseName(o.init); err != nil {
+		return usage.Errorf("--init %w", err)
+	}
+
+	switch {
+	case o.homeFrom != "":
+		return usage.Errorf("--init makes its own keys: remove --data-dir-from")
+	case cfg.Invitation == nil && len(cfg.Join) > 0:
+		return usage.Errorf("--init with --join needs a line from `bizra invite region`, not only an address")
+	default:
+		return nil
+	}
+}
+
+// invitedRoles returns the roles that an invitation in the option join may have.
+func (o *Options) invitedRoles() []grant.Role {
+	switch {
+	case o.init != "":
+		return []grant.Role{grant.Region}
+	case o.partial:
+		return []grant.Role{grant.Member, grant.Voter, grant.Region}
+	default:
+		return []grant.Role{grant.Member, grant.Voter}
+	}
+}
