@@ -1,5 +1,5 @@
-// Command bizra-guard judges and records tool calls in its own process. It has none of a node's code, so it starts
-// quickly, and is small enough for the packages of the SDKs to carry it.
+// Command bizra-guard judges and records tool calls in its own process. It has libp2p, with which a container joins a
+// region, but neither Raft nor a ledger's store. So the packages of the SDKs can carry it.
 //
 // Without arguments, it does what `bizra guard` does: it answers the JSON lines of an SDK.
 // Exit codes: 0 success; 1 records still wait in the outbox; 2 wrong usage.

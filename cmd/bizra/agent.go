@@ -39,10 +39,10 @@ func newAgentRegisterCommand() *cobra.Command {
 		Use:   "register --agent ID=KEY --owner OWNER",
 		Short: "Register agents, so that the region accepts their proofs",
 		Args:  takes(),
-		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
-  bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… \
-      --agent ada-laptop.claude-code=d75a9801…`,
-		RunE: opts.onNode(opts.run),
+		Long: `register is for programs that sign proofs with a key file of yours, such as "bizra submit" and HTTP
+clients. Laptops and containers make their own keys: use "bizra invite laptop" and "bizra invite agent".`,
+		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key`,
+		RunE:    opts.onNode(opts.run),
 	}
 
 	opts.addNodeFlag(cmd)
@@ -74,11 +74,6 @@ func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client,
 		a.Owner = opts.owner
 		a.Type = opts.agentType
 		r, err := operator.Do(cmd.Context(), operate.RegisterAgent(a))
-		if err != nil && r != nil && r.Reason == "agent-exists" {
-			err = fmt.Errorf(
-				"%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one",
-				err)
-		}
 		if err != nil {
 			return err
 		}

@@ -50,7 +50,7 @@ func (opts *approveOptions) list(cmd *cobra.Command, gov *govern.Governor, _ []s
 		t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
 		for _, request := range all {
 			// All agents here have the same prefix, the machine's name.
-			_, agent, _ := strings.Cut(request.AgentID, ".")
+			agent := request.AgentID[strings.Index(request.AgentID, ".")+1:]
 			t.add(request.ID, agent, shortFolder(request.Folder), request.Command(), request.Rule, ageOf(request),
 				stateOf(gov, request))
 		}

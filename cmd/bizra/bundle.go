@@ -295,8 +295,8 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 			return nil, err
 		}
 		args = []string{digest}
-		advice = "the call is in another ledger, such as this machine's own from before `bizra join`, " +
-			"which `bizra join --leave` opens again"
+		advice = "the call is in another ledger, such as this machine's own from before `bizra up --team`, " +
+			"which `bizra up --no-team` opens again"
 	}
 
 	region, err := opts.dial(cmd, readRetriesMax)

@@ -13,7 +13,7 @@ func newGuardCommand() *cobra.Command {
 		Short:  "Judge and record the tool calls of a program, as its child process",
 		Args:   takes(),
 		Long: `guard reads one JSON request a line from standard input, and answers on standard output. The SDKs start
-it for you. It uses what "bizra up" has set up. In a container it works alone, from variables.
+it for you. It uses what "bizra up" has set up. In a container it joins a region with $BIZRA_INVITATION.
 docs/reference/guard-protocol.md describes both, and the protocol. The program bizra-guard does the same.`,
 		Example: `  echo '{"id":1,"op":"begin","session":"s","call":"c","tool":"Bash","input":{"command":"rm -rf ~"}}' | bizra guard`,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return lines.Run(cmd.Context()) },

@@ -104,8 +104,8 @@ func writeLaptopBacklog(line lineFunc, status *install.Status) {
 			"found by their words alone, because the embedding endpoint fails; "+
 				"the log of the region's voter has its error")
 	}
-	if status.NoApproval {
-		line("approvals", "off until an operator registers your key: `bizra join` shows the command")
+	if status.NoApproval != "" {
+		line("approvals", "off: %s", status.NoApproval)
 	}
 	if status.Waiting > 0 {
 		line("waiting", "%s for your approval: `bizra approve`", format.Count(status.Waiting, "call", "calls"))

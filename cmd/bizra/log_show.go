@@ -138,7 +138,7 @@ func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, er
 	// A login or $BIZRA_NODE may name another ledger than the call's, so the command goes on with this machine's nodes.
 	isImplied := opts.node == nil && opts.wantsRegion()
 	if isImplied {
-		opts.node = append([]string{}, local.Governor.Config.Nodes...)
+		opts.node = append([]string{}, local.Governor.Nodes()...)
 	}
 	return local, nil
 }
@@ -161,8 +161,8 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from calls, name string) err
 		// The suggested commands need --node if they would otherwise not reach the ledger of this machine's calls.
 		usual, err := opts.targets()
 		usesDefault := err == nil && !opts.wantsRegion()
-		if usesDefault && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
-			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
+		if usesDefault && !slices.Contains(l.Governor.Nodes(), usual[0]) {
+			s.node = " --node " + format.Shell(strings.Join(l.Governor.Nodes(), ","))
 		}
 		if err := s.AddRecord(l); err != nil {
 			return err

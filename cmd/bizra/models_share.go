@@ -62,7 +62,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	region := gov.Connect(client.Config{RetriesMax: 3, UserAgent: userAgent()})
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return ifNotFound(err,
-			"your region has no market, so nobody can get a license: `bizra join` one that has, "+
+			"your region has no market, so nobody can get a license: join one that has, "+
 				"or ask its operator for `bizra federation propose --market-supply`")
 	}
 

@@ -21,7 +21,7 @@ func newPeersCommand() *cobra.Command {
 		Long: `nodes lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect,
 left or unknown. A SCORE below 0 means that the peer misbehaved. The lines below the table give the reasons.
 
-"bizra node --join" and "bizra join" accept an ADDRESS as it is. Its last part is the peer ID.`,
+"bizra node --join" accepts an ADDRESS as it is. Its last part is the peer ID.`,
 		Example: "  bizra region nodes\n  bizra region nodes --json",
 		RunE:    shows(opts, (*client.Client).Peers, printPeers),
 	}

@@ -216,7 +216,6 @@ func addCommandGroups(root *cobra.Command) {
 		newCheckCommand(),
 		newReplayCommand(),
 		newConstitutionCommand(),
-		newJoinCommand(),
 		newHookCommand(),
 	)
 	add("integrations", "Connect tools, models and memory:",

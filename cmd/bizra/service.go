@@ -24,7 +24,7 @@ func newServiceCommand() *cobra.Command {
 		Long: `service runs in the foreground until you stop it. "bizra up" lets systemd or launchd run it, so you
 need this command only to find a fault.
 
-It runs the one voter of this machine's region, or, after "bizra join", connects to a node of the team's region. It
+It runs the one voter of this machine's region, or, after "bizra up --team", connects to the team's region. It
 answers the hooks on the Unix socket hook.sock in ~/.bizra, and submits the records that they leave in the outbox. It
 answers the HTTP interface on node.sock there, and "bizra log" on api.sock.`,
 		Example: `  bizra service --log-level debug

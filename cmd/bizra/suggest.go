@@ -25,8 +25,8 @@ func guesses() map[string]string {
 			"and `bizra node` runs one node",
 		"stop|uninstall":         "`bizra down` stops guarding your agents",
 		"restart|upgrade|update": "`bizra up` starts the service, and upgrades it to this version",
-		"leave":                  "`bizra join --leave` leaves a team's region",
-		"connect": "`bizra node --join` joins a peer network, and `bizra join` sends your " +
+		"leave":                  "`bizra up --no-team` leaves a team's region",
+		"join|connect": "`bizra node --join` joins a peer network, and `bizra up --team` sends your " +
 			"agents' records to a region",
 		"logs|history|activity|calls|tail": "`bizra log` shows what agents did",
 		"web|dashboard|browse":             "`bizra ui` shows the web UI in a browser",
@@ -133,9 +133,8 @@ func commandsNamed(c *cobra.Command, name string) (paths []string) {
 // lookalikes returns, for each command that people confuse with another one, the sentence that names the other.
 func lookalikes() map[string]string {
 	return map[string]string{ //nolint:gosec // names of commands, not tokens
-		"join": "To run a node in a peer network, use `bizra node --join MULTIADDR`.",
 		"node": "`bizra node --join MULTIADDR` runs a peer. " +
-			"To only send your agents' records to a region, use `bizra join MULTIADDR`.",
+			"To only send your agents' records to a region, use `bizra up --team LINE`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
 		"federation approve": "To approve a call of an agent, use `bizra approve`.",
 	}

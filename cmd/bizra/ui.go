@@ -54,7 +54,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	if local {
 		calls, err := openLocalCalls()
 		if err == nil {
-			return opts.servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Config.Nodes)))
+			return opts.servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Nodes())))
 		}
 		if !errors.Is(err, userdir.ErrNotSetUp) {
 			return err

@@ -21,6 +21,8 @@ type upOptions struct {
 	approver bool
 	memory   bool
 	wrapMCP  bool
+	team     string
+	noTeam   bool
 }
 
 func newUpCommand() *cobra.Command {
@@ -43,14 +45,26 @@ Run it again at any time: it upgrades the service to this version, repairs what 
 "bizra down" stops the service and removes the hook. It keeps your keys and records.
 
 A record that only this machine keeps is committed, not attested: you could rewrite it. It becomes proof when other
-regions check it. "bizra join" sends your records to a team's region.`,
+regions check it.
+
+--team sends new records to a team's region, with a line from "bizra invite laptop". The region's rules replace your
+own. Your agents work at once, and your key for approvals waits until an operator accepts it. This machine's own ledger
+is closed until --no-team opens it again. A laptop does not vote, and keeps no copy of the team's ledger.
+
+--team also takes a multiaddr: that of "bizra dev", or a new one of your team if all its servers have moved.`,
 		Example: `  bizra up
   bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
-  bizra up --yes        # for scripts: ask nothing`,
+  bizra up --yes        # for scripts: ask nothing
+  bizra up --team bz1…  # send the records to a team's region
+  bizra up --no-team    # keep them on this machine again`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "change the settings of the agent CLIs without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false,
+		"do not ask about the settings of the agent CLIs, rules that end, or records that go to another ledger")
+	cmd.Flags().StringVar(&opts.team, "team", "", "join a team's region with this `LINE`, or with a file that has it")
+	cmd.Flags().BoolVar(&opts.noTeam, "no-team", false, "leave the team, and go back to the ledger of this machine")
+	cmd.MarkFlagsMutuallyExclusive("team", "no-team")
 	cmd.Flags().BoolVar(&opts.observe, "observe", false,
 		"deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
 	cmd.Flags().BoolVar(&opts.approver, "approver", false,
@@ -69,7 +83,12 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		Approver: opts.approver,
 		WrapMCP:  opts.wrapMCP,
 		Memory:   opts.memory,
+		Team:     opts.team,
+		NoTeam:   opts.noTeam,
 		Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
+	}
+	if isGiven(cmd, "team") && o.Team == "" {
+		return usagef("--team is empty: paste the line that `bizra invite laptop` printed")
 	}
 	if o.Approver && !o.Terminal {
 		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
@@ -90,6 +109,9 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 	if err := show(cmd, result, func(w io.Writer) { writeUp(w, result) }); err != nil || asJSON(cmd) {
 		return err
+	}
+	if opts.noTeam {
+		fmt.Fprintln(cmd.OutOrStdout(), "records    only on this machine: committed, not attested")
 	}
 	if result.Changed {
 		for _, a := range result.Advice {
@@ -130,11 +152,21 @@ func writeUp(w io.Writer, r *install.UpResult) {
 	if !r.Approver {
 		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")
 	}
-	if r.Unregistered {
-		fmt.Fprintf(w,
-			"approvals  off until an operator of your team's region registers your key: "+
-				"`bizra join` shows the command\n")
+	if r.Team != nil {
+		writeMembership(w, r.Team)
 	}
+}
+
+func writeMembership(w io.Writer, team *install.Membership) {
+	if team.NoApproval != "" {
+		fmt.Fprintf(w, "approvals  off: %s\n", team.NoApproval)
+	}
+
+	if team.Problem != "" {
+		fmt.Fprintf(w, "records    wait for region %s of %s; %s\n", team.Region, team.Federation, visible(team.Problem))
+		return
+	}
+	fmt.Fprintf(w, "records    go to region %s of %s, as %s\n", team.Region, team.Federation, team.Name)
 }
 
 func writeMCPClients(w io.Writer, clients []*agentcli.MCPClient) {

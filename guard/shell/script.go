@@ -315,7 +315,8 @@ func (s *Shell) assign(a *syntax.Assign) {
 	}
 
 	// These variables say where the guard and the agent CLIs have their settings.
-	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX")
+	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
+		"BIZRA_INVITATION")
 	if ofBizra || agents.MovesSettings(name) {
 		s.part = name + "=" + strings.Join(values, " ")
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)

@@ -103,7 +103,7 @@ func (s *Server) checkRole(r *http.Request, e *pci.Envelope) (*http.Request, err
 }
 
 // laptopOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An
-// operator must have registered both for the same owner, as `bizra join` asks. The peer's key then replaces the token,
+// operator must have registered both for the same owner. The peer's key then replaces the token,
 // so it must not be an approver's itself.
 func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string, err error) {
 	err = s.withView(ctx, Stale, func(v view) error {

@@ -6,17 +6,23 @@
 package nodetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 )
 
 // Node is a running node.
@@ -27,9 +33,10 @@ type Node struct {
 
 	fed *fsmtest.Federation
 
-	dir  string
-	http string
-	node *node.Node
+	dir    string
+	http   string
+	listen string // multiaddr, once an invitation names it
+	node   *node.Node
 }
 
 // Start starts a node and waits until it is ready. It uses the default constitution with open registration.
@@ -56,7 +63,8 @@ func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
 
 // Up starts the node again after Down, at the same address.
 func (n *Node) Up(ctx context.Context) error {
-	cfg := node.Config{Home: n.Home(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
+	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
+	cfg := node.Config{Home: n.Home(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
 	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
@@ -71,6 +79,33 @@ func (n *Node) Up(ctx context.Context) error {
 	n.URL = started.HTTPAddress()
 	n.http = n.URL[len("http://"):]
 	return node.AwaitReady(ctx, started)
+}
+
+// Invite records an invitation with a new key, and returns its line.
+func (n *Node) Invite(ctx context.Context, invite grant.Invite) (*invitation.Line, error) {
+	secret, err := pci.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	region, err := client.New(client.Config{URLs: []string{n.URL}})
+	if err != nil {
+		return nil, err
+	}
+	defer region.Close()
+
+	line := &invitation.Line{
+		Role:       invite.Role,
+		Federation: n.Document.Name,
+		Region:     "a",
+		Secret:     secret.Seed(),
+		Addresses:  n.node.Addresses(),
+		Document:   n.Document.Digest(),
+	}
+	n.listen, _, _ = strings.Cut(line.Addresses[0], "/p2p/")
+
+	invite.Key = line.Key().Public()
+	_, err = (&operate.Operator{Client: region, Key: n.Operator}).Invite(ctx, invite)
+	return line, err
 }
 
 // Down stops the node and keeps its files.

@@ -1,9 +1,9 @@
 // Package attach opens the governor for an integration that runs as a child of the agent, such as `bizra guard` and
 // `bizra mcp`.
 //
-// It uses the user's home if there is one. Otherwise it works alone, from variables, as in a container. With neither,
-// it denies every call and says what to do. If no service submits the outbox, this process does. It signs only with the
-// keys of agents.
+// It uses the user's home if there is one. Otherwise it joins a region with $BIZRA_INVITATION, as in a container. With
+// neither, it denies every call and says what to do. If no service submits the outbox, this process does. It has no
+// key of an approver or an operator.
 package attach
 
 import (
@@ -15,110 +15,146 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
+	"github.com/bizra/bizra/service/invited"
 	"github.com/bizra/bizra/service/settings"
-)
-
-// The variables for working alone.
-const (
-	envNode   = "BIZRA_NODE"
-	envDigest = "BIZRA_PIN"
-	envAgent  = "BIZRA_AGENT_ID"
-	envKey    = "BIZRA_AGENT_KEY"
-	envOutbox = "BIZRA_OUTBOX"
 )
 
 const (
 	flushTimeout = 20 * time.Second // what is left then stays in the outbox for the next process
-	rulesTimeout = 3 * time.Second  // for a call that arrives before the first contact with the region
+	rulesTimeout = 5 * time.Second  // for a call that arrives before the first contact with the region
 )
 
 var errNotSetUp = errors.New("bizra is not set up")
 
 // Governor is a [govern.Governor] for the life of one process. It is safe for concurrent use.
 type Governor struct {
-	home  *govern.Governor // nil if there is a fault
-	fault error
-	log   io.Writer
-	stop  context.CancelFunc
-	drain sync.WaitGroup
-	owner *os.File // see [govern.Governor.OwnCalls]
+	log        io.Writer
+	stop       context.CancelFunc
+	background sync.WaitGroup
+	join       func() error // joins the region of a container; nil with a user's home
+	hasRules   atomic.Bool  // of a container
 
-	// These are set only if it works alone.
-	agent    string
-	hasRules atomic.Bool
+	// The fields below do not change after fault has become nil.
+	mu     sync.Mutex
+	fault  error     // why there is no home
+	failed time.Time // when the last attempt to join ended
+	home   *govern.Governor
+	owner  *os.File       // see [govern.Governor.OwnCalls]
+	agent  *invited.Agent // of a container
 }
 
-// Open opens the governor of this process. It does not fail: it writes a fault to log, and then denies every call. The
-// caller must call Close. The end of the context does not stop it, because a signal must not lose records.
+// Open opens the governor of this process, and takes the secret out of $BIZRA_INVITATION. It does not fail: it writes a
+// fault to log, and denies calls while that lasts. The caller must call Close. The end of the context does not stop it,
+// because a signal must not lose records.
 func Open(ctx context.Context, log io.Writer) *Governor {
 	g := &Governor{log: log}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
-	g.fault = g.open()
-	if g.fault != nil {
-		// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first
-		// call.
-		if !errors.Is(g.fault, errNotSetUp) {
-			g.Warn("every call is denied: %v", g.fault)
-		}
+	g.fault = g.open(ctx, takeInvitation())
+
+	// The lock passes to the goroutine, so that calls and Close wait for its attempt, but an MCP server starts at once.
+	if g.join != nil {
+		g.mu.Lock()
+		g.background.Go(func() {
+			defer g.mu.Unlock()
+			g.tryToJoin()
+			if g.fault != nil {
+				g.Warn("every call is denied until this works: %v", g.fault)
+			}
+		})
 		return g
 	}
 
-	var err error
-	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
-	}
-	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
-	if !exists(g.home.Dir, settings.FileServiceLock) {
-		g.drain.Go(func() { g.submit(ctx) })
+	// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
+	if g.fault != nil && !errors.Is(g.fault, errNotSetUp) {
+		g.Warn("every call is denied: %v", g.fault)
 	}
 	return g
 }
 
-func (g *Governor) open() (err error) {
-	names := []string{envNode, envDigest, envAgent, envKey, envOutbox}
-	set := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return os.Getenv(name) == "" })
+// open opens the user's home, or else prepares to join with an invitation.
+func (g *Governor) open(ctx context.Context, lineOrFile string) (err error) {
 	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
+
 	// An empty BIZRA_HOME must not hide the service.
 	for _, dir := range []string{named, filepath.Join(user, ".bizra")} {
-		if filepath.IsAbs(dir) && exists(dir, settings.FileConfig) {
-			if len(set) > 0 && !slices.Equal(set, names[:1]) { // other commands use BIZRA_NODE too
-				g.Warn("ignoring %s, because bizra is set up in %s", strings.Join(set, ", "), dir)
-			}
-			g.home, err = govern.Open(dir)
-			return err
+		if !filepath.IsAbs(dir) || !exists(dir, settings.FileConfig) {
+			continue
 		}
+		if lineOrFile != "" {
+			g.Warn("ignoring %s, because bizra is set up in %s", invitation.Env, dir)
+		}
+		if g.home, err = govern.Open(dir); err == nil {
+			g.begin(ctx)
+		}
+		return err
 	}
 
-	if unset := slices.DeleteFunc(names, func(name string) bool { return slices.Contains(set, name) }); len(unset) > 0 {
-		return fmt.Errorf("%w: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). "+
-			"Then start the program again",
-			errNotSetUp, strings.Join(unset, ", "))
-	}
-	if dir, _ := filepath.Abs(os.Getenv(envOutbox)); dir == named { // the next start would take it for a user's home
-		return fmt.Errorf("%s is the place of a user's home: choose another folder", envOutbox)
+	if lineOrFile == "" {
+		return fmt.Errorf("%w: run `bizra up`, or in a container set %s to a line from `bizra invite agent`. "+
+			"Then start the program again", errNotSetUp, invitation.Env)
 	}
 
-	key, err := pci.LoadKey(os.Getenv(envKey))
+	box, err := newContainer(lineOrFile, named)
 	if err != nil {
-		return fmt.Errorf("%s: %w", envKey, err)
+		return err
+	}
+	g.join = func() (err error) {
+		if g.agent, g.home, err = box.join(ctx); err == nil {
+			g.begin(ctx)
+		}
+		return err
+	}
+	return nil
+}
+
+// begin starts to work with the home.
+func (g *Governor) begin(ctx context.Context) {
+	var err error
+	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
+		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
 	}
 
-	_, g.agent, _ = strings.Cut(os.Getenv(envAgent), ".")
-	g.home, err = govern.OpenAlone(os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest),
-		os.Getenv(envAgent), key)
-	return err
+	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
+	if !exists(g.home.Dir, settings.FileServiceLock) {
+		g.background.Go(func() { g.submit(ctx) })
+	}
+}
+
+// tryToJoin makes one attempt. The caller holds mu.
+func (g *Governor) tryToJoin() {
+	g.fault = g.join()
+	g.failed = time.Now()
+}
+
+// awaitHome returns nil if there is a home. A container that has not joined yet tries again.
+func (g *Governor) awaitHome() error {
+	asked := time.Now()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+
+	// Calls that have waited for the same attempt share its result. Otherwise their timeouts would add up.
+	if g.fault != nil && g.join != nil && g.failed.Before(asked) {
+		g.tryToJoin()
+	}
+	return g.fault
+}
+
+// lastFault is like awaitHome, but begins no attempt.
+func (g *Governor) lastFault() error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.fault
 }
 
 func exists(dir, name string) bool {
@@ -145,8 +181,8 @@ func (g *Governor) Warn(format string, args ...any) {
 
 // name returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
 func (g *Governor) name(claimed string) string {
-	if g.agent != "" {
-		return g.agent
+	if g.agent != nil {
+		return g.agent.ID
 	}
 	sameID := func(cli *agentcli.CLI) bool { return g.home.AgentID(cli.Agent) == g.home.AgentID(claimed) }
 	if slices.ContainsFunc(agentcli.All(), sameID) {
@@ -158,7 +194,7 @@ func (g *Governor) name(claimed string) string {
 // Before is [govern.Governor.Before].
 func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 	own := *c
-	err := g.fault
+	err := g.awaitHome()
 	if err == nil {
 		own.Agent = g.name(c.Agent)
 		err = g.ready(ctx, own.Agent)
@@ -176,12 +212,11 @@ func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 // ready returns an error unless there is a key and room for the agent, and there are rules. The built-in rules may be
 // weaker than a container's.
 func (g *Governor) ready(ctx context.Context, agent string) error {
-	if g.agent != "" && !g.hasRules.Load() {
+	if g.agent != nil && !g.hasRules.Load() {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := g.home.CheckPin(ctx); err != nil {
-			return fmt.Errorf("the region has not sent its rules yet: check %s and %s, then try again (%w)",
-				envNode, envDigest, err)
+			return fmt.Errorf("the region has not sent its rules yet: %w", err)
 		}
 		g.hasRules.Store(true)
 	}
@@ -191,8 +226,8 @@ func (g *Governor) ready(ctx context.Context, agent string) error {
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
 // ended.
 func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) error {
-	if g.fault != nil {
-		return g.fault
+	if err := g.lastFault(); err != nil {
+		return err
 	}
 	own := *c
 	own.Agent = g.name(c.Agent)
@@ -201,7 +236,7 @@ func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) e
 
 // End is [govern.Governor.End]. It records the end even if the context has ended.
 func (g *Governor) End(ctx context.Context, s govern.Session) error {
-	if g.fault != nil {
+	if g.lastFault() != nil {
 		return nil //nolint:nilerr // no call has run
 	}
 	s.Agent = g.name(s.Agent)
@@ -214,12 +249,16 @@ func (g *Governor) End(ctx context.Context, s govern.Session) error {
 // Close submits the outbox, unless a service does, even if the context has ended. Call it after the last End.
 // An error says how many records still wait; they are not lost.
 func (g *Governor) Close(ctx context.Context) error {
+	fault := g.lastFault() // an attempt to join that was cut off could leave a lease behind
 	g.stop()
-	g.drain.Wait()
+	g.background.Wait()
+	if g.agent != nil {
+		defer g.agent.Close()
+	}
 	if g.owner != nil {
 		defer g.owner.Close()
 	}
-	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, settings.FileServiceLock)) != 0 {
+	if fault != nil || autostart.Running(filepath.Join(g.home.Dir, settings.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
 

@@ -2,8 +2,10 @@ package attach
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,7 +13,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
 )
@@ -25,26 +28,24 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// inContainer sets all variables for working alone, with a region that is down. It returns the home folder, which is
-// empty.
+// lineToNowhere returns an invitation of a region that is down.
+func lineToNowhere(role grant.Role) string {
+	address := "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"
+	line := invitation.Line{
+		Role: role, Federation: "acme", Region: "eu", Addresses: []string{address},
+		Secret: [32]byte{1}, Document: [32]byte{1},
+	}
+	return line.String()
+}
+
+// inContainer sets the variables of a container whose region is down. It returns the home folder, which is empty.
 func inContainer(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	key, err := pci.GenerateKey()
-	must(t, err)
-	must(t, key.Save(filepath.Join(dir, "agent.key")))
-	for name, value := range map[string]string{
-		"HOME":       filepath.Join(dir, "user"),
-		"BIZRA_HOME": "",
-		envNode:      nowhere,
-		envDigest:    strings.Repeat("0", 64),
-		envAgent:     "shop.bot",
-		envKey:       filepath.Join(dir, "agent.key"),
-		envOutbox:    filepath.Join(dir, "outbox"),
-	} {
-		t.Setenv(name, value)
-	}
-
+	t.Setenv("HOME", filepath.Join(dir, "user"))
+	t.Setenv("BIZRA_HOME", "")
+	t.Setenv(invitation.Env, lineToNowhere(grant.Agent))
+	t.Setenv(envOutbox, filepath.Join(dir, "outbox"))
 	return filepath.Join(dir, "user")
 }
 
@@ -67,15 +68,19 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		change func(user string)
 		want   string
 	}{
-		{func(string) {}, "has not sent its rules yet"},
-		{
-			func(string) { t.Setenv(envDigest, ""); t.Setenv(envKey, "") },
-			"run `bizra up`, or in a container set BIZRA_PIN, BIZRA_AGENT_KEY ",
-		},
-		{func(string) { t.Setenv(envAgent, "bot") }, "such as shop.support-bot"},
-		{func(string) { t.Setenv(envAgent, "shop./../bot") }, "such as shop.support-bot"},
-		{func(string) { t.Setenv(envNode, "node:8420") }, "node:8420"},
-		{func(string) { must(t, os.Chmod(os.Getenv(envKey), 0o644)) }, "chmod 600"},
+		{func(string) {}, "no voter of the invitation's region answers"},
+		{func(string) { t.Setenv(invitation.Env, "") }, "run `bizra up`, or in a container set BIZRA_INVITATION"},
+		{func(string) { t.Setenv(invitation.Env, lineToNowhere(grant.Agent)[:60]) }, invitation.ErrDamaged.Error()},
+		{func(string) { t.Setenv(invitation.Env, lineToNowhere(grant.Laptop)) }, "bizra up --team"},
+		{func(string) { t.Setenv(invitation.Env, "withheld-../../elsewhere") }, "a line that begins with bz1"},
+		{func(string) { takeInvitation() }, "has not joined yet"},
+		{func(string) {
+			t.Setenv(envOutbox, "")
+			t.Setenv("TMPDIR", t.TempDir())
+			planted, err := newContainer(lineToNowhere(grant.Agent), "")
+			must(t, err)
+			must(t, os.Chmod(planted.dir, 0o777))
+		}, "other users can change"},
 		{func(user string) { t.Setenv(envOutbox, filepath.Join(user, ".bizra")) }, "choose another folder"},
 		{func(string) { t.Setenv(envOutbox, install(t, t.TempDir()).Dir) }, "choose an empty folder"},
 		{func(string) {
@@ -100,7 +105,7 @@ func TestVariablesNeverOverrideAService(t *testing.T) {
 	g := Open(t.Context(), &log)
 	d := g.Before(t.Context(), read("bot"))
 	must(t, g.Close(t.Context()))
-	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_NODE, BIZRA_PIN") {
+	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_INVITATION") {
 		t.Errorf("%+v from %s with the log %q, want allow from %s, a warning, and no other folder",
 			d, g.home.Dir, &log, home.Dir)
 	}
@@ -135,14 +140,17 @@ func TestNamesOfAgents(t *testing.T) {
 }
 
 func TestOtherUsersCannotOpenTheFolder(t *testing.T) {
-	inContainer(t)
+	line := startTeam(t).invite("pods")
 	defer syscall.Umask(syscall.Umask(0))
 
-	g := Open(t.Context(), io.Discard)
-	must(t, g.fault)
+	g := openWith(t, line)
+	must(t, g.lastFault())
 	must(t, filepath.Walk(g.home.Dir, func(path string, info os.FileInfo, err error) error {
 		if err == nil && info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s has the mode %v, want that only its owner can open it", path, info.Mode())
+		}
+		if errors.Is(err, fs.ErrNotExist) { // a temporary file of the submitter
+			return nil
 		}
 		return err
 	}))

@@ -53,7 +53,8 @@ func TestPinnedRulesApply(t *testing.T) {
 
 	open := func(pin string) (*Governor, error) {
 		key, _ := pci.GenerateKey()
-		g, err := OpenAlone(filepath.Join(t.TempDir(), "volume"), []string{node.URL}, pin, "shop.bot", key)
+		agent := settings.Alone{AgentID: "bot", Key: key, URL: node.URL, Client: node.Client(), Pin: pin}
+		g, err := OpenAlone(t.Context(), filepath.Join(t.TempDir(), "volume"), agent)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
@@ -54,13 +54,37 @@ func Open(dir string) (*Governor, error) {
 	return newGovernor(home), nil
 }
 
-// OpenAlone opens a home for one agent; see [settings.OpenAlone].
-func OpenAlone(dir string, nodes []string, pin, agentID string, key *pci.PrivateKey) (*Governor, error) {
-	home, err := settings.OpenAlone(dir, nodes, pin, agentID, key)
+// lockAlone is held while a process gives a home to an agent.
+const lockAlone = "alone.lock"
+
+// OpenAlone opens a home for one agent; see [settings.OpenAlone]. If the home had another agent, as before a container
+// got a new invitation, the records that wait pass to the new one.
+func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Governor, error) {
+	home, err := settings.OpenAlone(dir, agent)
 	if err != nil {
 		return nil, err
 	}
-	return newGovernor(home), nil
+	lock, err := homefile.Lock(ctx, home.Path(lockAlone), homefile.LockPoll)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+
+	if err := home.Reload(); err != nil { // another process may have held the lock
+		return nil, err
+	}
+
+	governor := newGovernor(home)
+	give := func() error { return home.GiveTo(agent) }
+	if home.IsAlone() && !home.BelongsTo(agent) {
+		_, err = governor.Outbox().Move(ctx, agent.AgentID, true, give)
+	} else {
+		err = give()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return governor, nil
 }
 
 func newGovernor(home *settings.Home) *Governor {

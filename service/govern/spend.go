@@ -233,7 +233,7 @@ func (g *Governor) followSpending(ctx context.Context, region *client.Client, re
 // readSpending stores the region's sums. If this home's agents have several owners, the one whose other agents have
 // spent most counts.
 func (g *Governor) readSpending(ctx context.Context, region *client.Client) error {
-	page, err := region.Spending(ctx, g.Config.Name+".", "", 0)
+	page, err := region.Spending(ctx, g.AgentPrefix(), "", 0)
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,8 @@ func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 	t.Cleanup(node.Close)
 
 	pin := fmt.Sprintf("%x", pinned.Digest())
-	home, err := OpenAlone(t.TempDir()+"/volume", []string{node.URL}, pin, "shop.bot", fsmtest.Key("bot"))
+	agent := settings.Alone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: node.URL, Client: node.Client(), Pin: pin}
+	home, err := OpenAlone(t.Context(), t.TempDir()+"/volume", agent)
 	succeed(t, err)
 	return home
 }

@@ -8,9 +8,14 @@ import (
 	"os"
 	"time"
 
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/service"
 	"github.com/bizra/bizra/service/autostart"
@@ -27,164 +32,213 @@ const (
 	lastFlushTimeout = 5 * time.Second // before the user is asked about waiting records
 )
 
-// JoinOptions are the choices for [Join].
-type JoinOptions struct {
-	Address string    // multiaddr of a node; "" stays in the region that the user has joined
-	Name    string    // new name of this machine; "" keeps the old one
-	Pin     *[32]byte // required digest of the federation document
+// teamMove is a change of the region that gets the records.
+type teamMove struct {
+	from    string           // see [team.Team.KeyName]
+	to      *team.Team       // nil for the region of this machine
+	line    *invitation.Line // that must still be used; may be nil
+	name    string           // of this machine afterward; "" keeps it
+	ownName string           // of this machine in its own region; "" if it has that name now
+	voters  []byte
 }
 
-// Join sends new records to the region of a team. It returns nil if the user does not agree.
-func Join(ctx context.Context, cfg Config, o JoinOptions) (*Membership, error) {
-	now, err := team.Read(cfg.Dir)
-	if err != nil {
-		return nil, err
-	}
-
-	h, err := cfg.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	config := h.governor.Config
-	config.Name = cmp.Or(o.Name, config.Name)
-	if err := config.Validate(); err != nil {
-		return nil, usage.Mark(err)
+// planTeam finds out what [UpOptions.Team] or [UpOptions.NoTeam] would change. It writes nothing, and uses no line.
+func (u *upRun) planTeam(ctx context.Context) error {
+	now, readErr := team.Read(u.Dir)
+	move := &teamMove{from: userdir.LocalRegion}
+	if readErr != nil { // joining and leaving are the ways out of a damaged file
+		move.from = unknownRegion
+	} else if now != nil {
+		move.from = now.KeyName()
+		move.name = now.OwnName
+		move.ownName = now.OwnName
 	}
 
 	switch {
-	case o.Address == "" && now == nil:
-		return nil, usage.Errorf("name a node of the region by its multiaddr, " +
-			"such as /ip4/192.0.2.1/tcp/4420/p2p/12D3KooW…; an operator gets it from `bizra status`")
-	case o.Address == "":
-		return h.renameInTeam(ctx, now, config.Name)
+	case u.NoTeam && move.from != userdir.LocalRegion:
+		u.move = move
+		return nil
+	case u.Team == "":
+		return nil
+	case isMultiaddr(u.Team):
+		return u.planByAddress(ctx, now, move)
+	default:
+		return u.planByLine(ctx, now, move)
 	}
-
-	return h.join(ctx, now, o.Address, config.Name, o.Pin)
 }
 
-// join sends the records to the region of the node at an address. now is the region that the user has joined, or nil.
-func (h *installation) join(
-	ctx context.Context, now *team.Team, address, name string, pin *[32]byte,
-) (*Membership, error) {
-	if _, err := p2p.ParseAddress(address); err != nil {
-		return nil, usage.Mark(err)
-	}
-
-	next, err := team.Ask(ctx, address, pin, h.Version)
-	if err != nil {
-		return nil, err
-	}
-
-	from := userdir.LocalRegion
-	if now != nil {
-		from = now.KeyName()
-		if from != next.KeyName() {
-			return nil, fmt.Errorf("you are in region %s: run `bizra join --leave` first", now.Name())
-		}
-
-		err = h.addAddress(ctx, now, address)
-		if err == nil {
-			return h.renameInTeam(ctx, now, name)
-		}
-
-		// A node that is not a known voter is met as if for the first time, but only with a pin.
-		if pin == nil || !errors.Is(err, discover.ErrNotVoter) {
-			return nil, err
-		}
-	}
-
-	voters, err := next.Meet(ctx, address, nil, h.Version)
-	if err != nil {
-		return nil, err
-	}
-	if agreed, err := h.agreesToJoin(ctx, now, next); err != nil || !agreed {
-		return nil, err
-	}
-
-	renamed := name != h.governor.Config.Name
-	save := func() error {
-		// The machine may have been here before, and a region accepts a key under one name only.
-		if renamed {
-			if err := team.MakeKey(h.Dir); err != nil {
-				return err
-			}
-		}
-		return errors.Join(team.SaveVoters(h.Dir, voters), next.Save(h.Dir))
-	}
-
-	unsent, err := h.move(ctx, from, next.KeyName(), name, save)
-	if err != nil {
-		return nil, err
-	}
-
-	h.noteUnsent(unsent, next.Name())
-	if now == nil {
-		h.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
-			"which only `bizra join --leave` opens again.")
-	}
-	return h.membership(ctx, next)
+// isMultiaddr tells the address of a node from the path of a file.
+func isMultiaddr(text string) bool {
+	_, err := multiaddr.NewMultiaddr(text)
+	return err == nil
 }
 
-// agreesToJoin asks the user about the records that wait for the region now, if any, and about the rules of next.
-func (h *installation) agreesToJoin(ctx context.Context, now, next *team.Team) (bool, error) {
+func (u *upRun) planByLine(ctx context.Context, now *team.Team, move *teamMove) (err error) {
+	if move.line, err = invitation.Read(u.Team); err == nil {
+		err = move.line.For(grant.Laptop)
+	}
+	if err != nil {
+		return usage.Errorf("--team: %w", err)
+	}
+
+	// A script may repeat its command line, also while the region is down.
+	if now != nil && now.Invitation == team.InvitationID(move.line) {
+		return nil
+	}
+
+	u.move = move
+	move.to, err = team.Behind(ctx, move.line, u.Version)
+	return err
+}
+
+// planByAddress accepts a new address of the user's team, or a region with open registration.
+func (u *upRun) planByAddress(ctx context.Context, now *team.Team, move *teamMove) (err error) {
+	if _, err := p2p.ParseAddress(u.Team); err != nil {
+		return usage.Mark(err)
+	}
+
 	if now != nil {
-		agreed, err := h.agreesToDivert(ctx, "the former region "+now.Name(), "the ledger at that address")
-		if err != nil || !agreed {
+		u.newVoters, err = now.Meet(ctx, u.Team, team.KnownVoters(u.Dir), u.Version)
+		if errors.Is(err, discover.ErrNotVoter) {
+			return fmt.Errorf("%w\nIt belongs to another region, or has another ledger of the same name. "+
+				"To change to it, use a line from its operator, or run `bizra up --no-team` first", err)
+		}
+		return err
+	}
+
+	if move.to, err = team.Ask(ctx, u.Team, u.Version); err != nil {
+		return err
+	}
+	if !move.to.Parsed.Constitution.Limits.OpenRegistration {
+		return fmt.Errorf("nothing changed: region %s admits only invited machines: "+
+			"ask an operator to run `bizra invite laptop`, and paste the line that it prints", move.to.Name())
+	}
+
+	u.move = move
+	move.voters, err = move.to.Meet(ctx, u.Team, nil, u.Version)
+	return err
+}
+
+// agreesToMove asks the user about the records that wait for a former team, and about rules that would end. It also
+// asks for the passphrase, so that a wrong one spends no line.
+func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
+	if u.move == nil {
+		return true, nil
+	}
+	if !u.Dir.Has(settings.FileConfig) {
+		return u.agreesToRules(settings.DefaultPolicy())
+	}
+
+	if err := u.repairAndOpen(ctx); err != nil {
+		return false, err
+	}
+	if u.move.from != userdir.LocalRegion {
+		if agreed, err := u.agreesToDivert(ctx, "the team's region", u.move.target()); err != nil || !agreed {
 			return false, err
 		}
 	}
 
-	rules, err := h.governor.Policy()
+	rules, err := u.governor.Policy()
 	if err != nil {
 		return false, err
 	}
-	return h.User.AgreeToJoin("region "+next.Name(), rules.Rules, next.Parsed.Constitution.Rules)
+	if agreed, err := u.agreesToRules(rules); err != nil || !agreed {
+		return false, err
+	}
+
+	u.approver, err = u.settingsKey(u.governor)
+	return err == nil, err
 }
 
-// renameInTeam gives this machine another name in the region that it has joined. A region accepts a key
-// under one name only, so this machine and its agents also get new keys.
-func (h *installation) renameInTeam(ctx context.Context, t *team.Team, name string) (*Membership, error) {
-	if name != h.governor.Config.Name {
-		makeKey := func() error { return team.MakeKey(h.Dir) }
-		if _, err := h.move(ctx, t.KeyName(), t.KeyName(), name, makeKey); err != nil {
-			return nil, err
+func (u *upRun) agreesToRules(now *settings.Policy) (bool, error) {
+	if u.move.to == nil {
+		return true, nil
+	}
+	return u.User.AgreeToJoin(u.move.target(), now.Rules, u.move.to.Parsed.Constitution.Rules)
+}
+
+func (m *teamMove) target() string {
+	if m.to == nil {
+		return "the ledger of this machine"
+	}
+	return "region " + m.to.Name()
+}
+
+// makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
+func (u *upRun) makeFolder(ctx context.Context) error {
+	isNew := !u.Dir.Has()
+	if err := os.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
+		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
+	}
+	if u.move == nil || u.move.line == nil {
+		return nil
+	}
+
+	admission, err := u.move.to.Redeem(ctx, u.Dir, u.move.line, u.Version)
+	if err != nil {
+		if isNew {
+			_ = os.Remove(string(u.Dir)) // it stays if it has a key that the ledger may name
 		}
+		return err
 	}
-	return h.membership(ctx, t)
+
+	u.move.name = admission.Name
+	u.move.voters = admission.Voters
+	return nil
 }
 
-func (h Config) noteUnsent(unsent int, region string) {
-	if unsent > 0 {
-		h.User.Note("%d records could not be submitted before. They go to region %s.", unsent, region)
+// moveToTeam stops the service, moves the records to another region, and starts the service again.
+func (u *upRun) moveToTeam(ctx context.Context) error {
+	move := u.move
+	keyName := userdir.LocalRegion
+	save := func() error { return os.Remove(u.Dir.Path(settings.FileTeam)) }
+	if move.to != nil {
+		keyName = move.to.KeyName()
+		move.to.OwnName = cmp.Or(move.ownName, u.governor.Config.Name)
+		save = func() error { return errors.Join(team.SaveVoters(u.Dir, move.voters), move.to.Save(u.Dir)) }
 	}
+
+	if err := u.manager.Stop(ctx); err != nil {
+		return err
+	}
+	unsent, err := u.moveRecords(ctx, move.from, keyName, move.name, save)
+	if err == nil {
+		err = u.signTeam(u.approver)
+	}
+
+	// The service starts even after an error. Otherwise the records would never be submitted.
+	if err := errors.Join(err, u.start(ctx, false)); err != nil {
+		return err
+	}
+
+	if unsent > 0 {
+		u.User.Note("%d records could not be submitted before. They go to %s.", unsent, move.target())
+	}
+	if move.from == userdir.LocalRegion && u.hadRegion {
+		u.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
+			"which only `bizra up --no-team` opens again.")
+	}
+	return nil
 }
 
 // addAddress stores another address of the region that the user has joined. The keys and the waiting records stay.
-func (h *installation) addAddress(ctx context.Context, now *team.Team, address string) error {
-	state, err := now.Meet(ctx, address, team.KnownVoters(h.Dir), h.Version)
-	if errors.Is(err, discover.ErrNotVoter) {
-		return fmt.Errorf("%w\nName a voter. If this is one, "+
-			"the operators that this machine knows did not choose it, "+
-			"and it may have another ledger of the same name. "+
-			"To use it anyway, ask an operator for the digest that `bizra federation show` prints, "+
-			"and add --pin DIGEST", err)
-	}
-	if err != nil {
+func (u *upRun) addAddress(ctx context.Context) error {
+	now, err := team.Read(u.Dir)
+	if err != nil || now == nil {
 		return err
 	}
 
-	now.Prefer(address)
-	if err := h.manager.Stop(ctx); err != nil {
+	now.Prefer(u.Team)
+	if err := u.manager.Stop(ctx); err != nil {
 		return err
 	}
-	return errors.Join(now.Save(h.Dir), team.SaveVoters(h.Dir, state), h.start(ctx, false))
+	return errors.Join(now.Save(u.Dir), team.SaveVoters(u.Dir, u.newVoters), u.start(ctx, false))
 }
 
 // agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
 // refuses this machine, because it would never take them.
 func (h *installation) agreesToDivert(ctx context.Context, from, to string) (bool, error) {
-	if _, err := h.client.Status(ctx); team.IsMachineUnknown(err) {
+	if _, err := h.client.Status(ctx); team.IsShutOut(err) {
 		return true, nil
 	}
 
@@ -199,62 +253,13 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 
 	h.User.Note("Waiting for %s: %s. They would go to %s instead.",
 		from, format.Count(len(s.Unsent), "record", "records"), to)
-	h.User.Note("If the region's servers have changed, `bizra join ADDRESS` with a new address delivers them.")
+	h.User.Note("If the region's servers have changed, `bizra up --team ADDRESS` with a new address delivers them.")
 	unattended := usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from)
 	return h.User.Agree("Send them to "+to+"?", unattended)
 }
 
-// Leave sends new records to this machine's own region again. It returns the number of records that the team did not
-// get, and whether the user has agreed.
-func Leave(ctx context.Context, cfg Config) (unsent int, left bool, err error) {
-	if !cfg.Dir.Has(settings.FileTeam) {
-		return 0, false, errors.New("you have not joined a region: your records are kept by this machine")
-	}
-
-	h, err := cfg.open(ctx)
-	if err != nil {
-		return 0, false, err
-	}
-
-	from := unknownRegion
-	if now, _ := team.Read(cfg.Dir); now != nil { // leaving is the way out of a damaged file
-		from = now.KeyName()
-	}
-	if agreed, err := h.agreesToDivert(ctx, "the team's region", "the ledger of this machine"); err != nil || !agreed {
-		return 0, false, err
-	}
-
-	unsent, err = h.move(ctx, from, userdir.LocalRegion, "", func() error {
-		return os.Remove(h.Dir.Path(settings.FileTeam))
-	})
-	if err != nil {
-		return 0, false, err
-	}
-
-	h.noteUnsent(unsent, userdir.LocalRegion)
-	return unsent, true, nil
-}
-
-// move stops the service, moves the records to another region, and starts the service again. change sets the new
-// region. name is the new name of this machine; "" keeps the old one.
-func (h *installation) move(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
-	key, err := h.settingsKey(h.governor)
-	if err != nil {
-		return 0, err
-	}
-	if err := h.manager.Stop(ctx); err != nil {
-		return 0, err
-	}
-
-	unsent, err = h.moveRecords(ctx, from, to, name, change)
-	if err == nil {
-		err = h.signTeam(key)
-	}
-	// The service starts even after an error. Otherwise the records would never be submitted.
-	return unsent, errors.Join(err, h.start(ctx, false))
-}
-
-// moveRecords is move without stopping and starting the service, which must not run.
+// moveRecords moves the records to another region, which change sets. name is the new name of this machine; "" keeps
+// the old one. The service must not run.
 func (h *installation) moveRecords(
 	ctx context.Context, from, to, name string, change func() error,
 ) (unsent int, err error) {

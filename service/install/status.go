@@ -52,8 +52,8 @@ type Status struct {
 	// Denied says why all calls of an agent are denied, by agent_id.
 	Denied  map[string]string `json:"denied,omitempty"`
 	Waiting int               `json:"waiting"` // calls that wait for an approval
-	// NoApproval says that the team's region does not know the user's approver key.
-	NoApproval bool          `json:"approver_unregistered,omitempty"`
+	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
+	NoApproval string        `json:"approvals_off,omitempty"`
 	Calls      []client.Call `json:"calls"` // the newest
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
@@ -121,7 +121,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		status.askNode(ctx, inst.client)
 	}
 	if status.Process != 0 && status.Problem == "" {
-		if status.NoApproval, err = inst.approverUnregistered(ctx); err != nil {
+		if status.NoApproval, err = inst.whyNoApproval(ctx, joined); err != nil {
 			return nil, err
 		}
 	}

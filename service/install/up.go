@@ -16,7 +16,6 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/join"
@@ -38,6 +37,11 @@ type UpOptions struct {
 	Approver bool // ask for a passphrase, also if the user has declined before
 	WrapMCP  bool // wrap the MCP servers of clients that have no hook, without asking
 	Memory   bool // add the memory server to the agent CLIs, without asking
+
+	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team,
+	// or one of a region with open registration. "" leaves the records where they go.
+	Team   string
+	NoTeam bool // send new records to the region of this machine again
 }
 
 // UpResult is the state after [Up].
@@ -51,25 +55,29 @@ type UpResult struct {
 	Advice   []string `json:"advice"`
 	Memory   bool     `json:"memory,omitempty"` // this run has given the agent CLIs the memory tools
 
-	MCP []*agentcli.MCPClient `json:"mcp,omitempty"`
+	MCP  []*agentcli.MCPClient `json:"mcp,omitempty"`
+	Team *Membership           `json:"team,omitempty"`
 
-	Off          []string `json:"-"` // see [Status.Off]
-	Unregistered bool     `json:"-"` // the team's region does not know the approver's key
-	Protected    bool     `json:"-"` // settings need the approver's signature
-	Changed      bool     `json:"-"` // the programs or the service are new or have changed
+	Off       []string `json:"-"` // see [Status.Off]
+	Protected bool     `json:"-"` // settings need the approver's signature
+	Changed   bool     `json:"-"` // the programs or the service are new or have changed
 }
 
 // upRun is one run of [Up].
 type upRun struct {
 	*installation
 	UpOptions
-	clis    []governed
-	changed bool
+	clis      []governed
+	changed   bool
+	hadRegion bool       // before this run
+	approver  pci.Signer // if the user has typed its passphrase in this run
+	move      *teamMove  // nil if the records stay in their region
+	newVoters []byte     // what a new address of the team has shown; nil without one
 }
 
 // Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
 func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
-	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o}
+	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o, hadRegion: cfg.Dir.HasRegion()}
 	if run.clis, err = cfg.findGoverned(ctx); err != nil {
 		return nil, err
 	}
@@ -80,7 +88,13 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		}
 	}
 
+	if err := run.planTeam(ctx); err != nil {
+		return nil, err
+	}
 	if agreed, err := run.ask(); err != nil || !agreed {
+		return nil, err
+	}
+	if agreed, err := run.agreesToMove(ctx); err != nil || !agreed {
 		return nil, err
 	}
 	if run.Memory, err = run.offerMemory(); err != nil {
@@ -92,21 +106,11 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		return nil, err
 	}
 
-	if err := os.MkdirAll(string(cfg.Dir), userdir.DirMode); err != nil {
-		return nil, fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
-	}
-	if err := run.repair(); err != nil {
-		return nil, err
-	}
-	if run.installation, err = cfg.open(ctx); err != nil {
-		return nil, err
-	}
-
-	if err := run.prepareRegion(ctx); err != nil {
-		return nil, err
-	}
-	if err := run.startService(ctx); err != nil {
-		return nil, err
+	steps := []func(context.Context) error{run.makeFolder, run.repairAndOpen, run.prepareRegion, run.startService}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
 		return nil, err
@@ -135,6 +139,19 @@ func (u *upRun) changeSettings(ctx context.Context, cfg Config, toWrap []*agentc
 	}
 
 	return nil
+}
+
+// repairAndOpen opens the installation, unless this run has done that.
+func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
+	if u.governor != nil {
+		return nil
+	}
+	if err := u.repair(); err != nil {
+		return err
+	}
+
+	u.installation, err = u.open(ctx)
+	return err
 }
 
 // repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
@@ -185,8 +202,8 @@ func (u *upRun) ask() (bool, error) {
 
 // prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
 func (u *upRun) prepareRegion(ctx context.Context) error {
-	canAsk := u.Terminal && !u.Yes
-	if !u.Dir.Has(settings.FileApprover) && canAsk && (u.Approver || !u.Dir.HasRegion()) {
+	offered := !u.Yes && !u.hadRegion
+	if !u.Dir.Has(settings.FileApprover) && u.Terminal && (u.Approver || offered) {
 		if u.governor.Protected() {
 			return settings.ErrOtherApprover
 		}
@@ -211,6 +228,9 @@ func (u *upRun) agreeToNewLedger() (bool, error) {
 	}
 	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. " +
 		"So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
+	if u.Yes {
+		return true, nil
+	}
 	return u.User.Confirm("Go on?", true)
 }
 
@@ -243,6 +263,7 @@ func (u *upRun) makeApprover(path string) error {
 		if err != nil {
 			return err
 		}
+		u.approver = key
 		return u.signFirst(key)
 	}
 
@@ -371,7 +392,10 @@ func (u *upRun) startService(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(u.configureHooks(), team.CheckSigned(u.Dir)); err != nil {
+	if err := u.configureHooks(); err != nil {
+		return err
+	}
+	if err := team.CheckSigned(u.Dir); err != nil && u.move == nil {
 		return err
 	}
 
@@ -381,7 +405,14 @@ func (u *upRun) startService(ctx context.Context) error {
 	}
 
 	u.changed = newer || changed
-	return u.start(ctx, u.changed)
+	switch {
+	case u.move != nil:
+		return u.moveToTeam(ctx)
+	case u.newVoters != nil:
+		return u.addAddress(ctx)
+	default:
+		return u.start(ctx, u.changed)
+	}
 }
 
 func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
@@ -417,7 +448,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		return nil, err
 	}
 
-	r.Unregistered, err = u.approverUnregistered(ctx)
+	r.Team, err = u.membership(ctx)
 	return r, err
 }
 

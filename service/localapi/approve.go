@@ -3,7 +3,6 @@ package localapi
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
@@ -84,7 +84,7 @@ func Approve(
 		if err := governor.Outbox().Introduce(ctx, g.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
 		}
-		return grant(ctx, c, region, key, g)
+		return submitApproval(ctx, c, region, key, g)
 	}
 
 	if standing != nil {
@@ -108,9 +108,6 @@ func Approve(
 // ArgumentText returns the full text of an input member.
 func ArgumentText(v pci.Value) string { return cmp.Or(v.String(), string(v.AppendCanonical(nil))) }
 
-// ApproverID returns the agent_id that signs a person's approvals.
-func ApproverID(public [32]byte) string { return "approver-" + hex.EncodeToString(public[:8]) }
-
 // OpenApprover opens the key that signs approvals. It calls ask for the passphrase.
 func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
@@ -127,7 +124,7 @@ func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (str
 	defer cancel()
 	policy, err := c.Policy(ctx)
 	op, isNetwork := errors.AsType[*net.OpError](err)
-	if isNetwork && op.Op == "dial" && strings.HasPrefix(h.Config.Nodes[0], "unix:") {
+	if isNetwork && op.Op == "dial" && strings.HasPrefix(h.Nodes()[0], "unix:") {
 		return "", errors.New("the service does not run, so it cannot record the approval: run `bizra up`")
 	}
 	if err != nil {
@@ -137,12 +134,12 @@ func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (str
 	return policy.Region, nil
 }
 
-// grant submits an approval, and returns the agent_id that signed it. It does not wait until the agent's records in the
-// outbox are submitted.
-func grant(
+// submitApproval submits an approval, and returns the agent_id that signed it. It does not wait until the agent's
+// records in the outbox are submitted.
+func submitApproval(
 	ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant,
 ) (approver string, err error) {
-	sender := client.Sender{Key: key, AgentID: ApproverID(key.Public())}
+	sender := client.Sender{Key: key, AgentID: grant.ApproverID(key.Public())}
 	_, err = c.Agent(ctx, sender.AgentID)
 	unregistered := errors.Is(err, client.ErrNotFound)
 	if unregistered { // in the region of this machine, the approver is the operator
@@ -156,11 +153,11 @@ func grant(
 	case r.Accepted():
 		return sender.AgentID, nil
 	case unregistered && r.Code == pci.RejectRoleViolation:
-		return "", fmt.Errorf("region %s does not know your key for approvals yet: "+
-			"`bizra join` shows the command that an operator must run", region)
+		return "", fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
+			region)
 	case r.Reason == "approves-another-owner":
 		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: "+
-			"`bizra join` shows the command that an operator must run", operate.ErrDenied)
+			"its invitation and that of your laptop must name the same --owner", operate.ErrDenied)
 	}
 
 	return "", fmt.Errorf("the approval was %w: %w", operate.ErrDenied, r.Err())

@@ -144,12 +144,14 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 		registered = client.Agent{}
 	}
 
-	// A container cannot follow the region's rules without a token. Other homes need none.
-	shutOut := pci.CodeOf(err) == pci.RejectRoleViolation || (lacksToken(err) && o.settings.Config.Pin != "")
+	shutOut := pci.CodeOf(err) == pci.RejectRoleViolation
 	terms := homefile.ShortDigest(homefile.Marshal([]any{policy.Document, public, registered, shutOut}))
 	switch {
 	case shutOut:
 		known.Problem = format.Clip(refusedRequest(err).Error(), store.ErrorMax)
+		known.Terms = terms
+	case errors.Is(err, errNotRegistered):
+		known.Problem = format.Clip(err.Error(), store.ErrorMax)
 		known.Terms = terms
 	case lacksToken(err):
 		known.Problem = ""
@@ -167,7 +169,8 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	return known
 }
 
-// readRegistration returns the region's registration of an agent. It is empty if there is none.
+// readRegistration returns the region's registration of an agent. It is empty if there is none, and this
+// machine may not make one.
 func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.Agent, error) {
 	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
 	defer cancel()
@@ -188,6 +191,13 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.A
 		record, err = region.Agent(ctx, agentID)
 	}
 
+	if errors.Is(err, client.ErrNotFound) && o.settings.TeamInvitation() != "" {
+		if err := o.register(ctx, region, agentID); err != nil {
+			return client.Agent{}, err
+		}
+		record, err = region.Agent(ctx, agentID)
+	}
+
 	if errors.Is(err, client.ErrNotFound) {
 		return client.Agent{}, nil
 	}
@@ -200,31 +210,28 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.A
 // registrationProblem says why a registration does not admit an agent with a public key, and what to do.
 // It returns "" if the agent is admitted.
 func (o *Outbox) registrationProblem(agentID, public string, registered client.Agent, policy *settings.Policy) string {
-	register := "an operator must run `bizra agent register --node URL --operator-key FILE --owner OWNER --agent " +
-		agentID + "=" + public + "`"
-	replaceKey := "delete " + o.settings.KeyPath(agentID)
-	if o.settings.HasKeyInMemory(agentID) {
-		replaceKey = "make a new key with `bizra keygen`"
-	} else {
-		register += "; `bizra join` prints one command for all agents of this machine"
+	advice := "ask an operator for a line from `bizra invite laptop`, and run `bizra up --team LINE`"
+	if o.settings.IsAlone() {
+		advice = "ask an operator for a new line from `bizra invite agent`"
+	} else if homefile.Missing(o.settings.Path(settings.FileTeam)) {
+		// The user is the operator of this region, or has set the hooks up by hand.
+		advice = "an operator must register a key that was never revoked, with `bizra agent register --owner OWNER " +
+			"--agent " + agentID + "=" + public + "`; to get a new key, delete " + o.settings.KeyPath(agentID)
 	}
 
 	unknown := registered.AgentID == ""
-	revoked := registered.Revoked != 0
 	switch {
 	case unknown && !policy.Closed:
 		return ""
 	case unknown:
-		return fmt.Sprintf("agent %s is not registered in region %s: %s", agentID, policy.Region, register)
-	case revoked && registered.PublicKey == public:
-		return fmt.Sprintf("agent %s is revoked in region %s: if it should work again, %s, "+
-			"and ask an operator to register the new key", agentID, policy.Region, replaceKey)
-	case revoked:
-		return fmt.Sprintf("agent %s is revoked in region %s: to admit its new key, %s",
-			agentID, policy.Region, register)
+		return fmt.Sprintf("agent %s is not registered in region %s: %s", agentID, policy.Region, advice)
+	case registered.Revoked != 0:
+		return fmt.Sprintf("agent %s is revoked in region %s: if it should work again, %s",
+			agentID, policy.Region, advice)
+	case registered.Inactive:
+		return fmt.Sprintf("the access of agent %s to region %s has ended: %s", agentID, policy.Region, advice)
 	case registered.PublicKey != public:
-		return fmt.Sprintf("agent %s has another key in region %s: give this machine another name with "+
-			"`bizra join --name NAME`, or ask an operator to revoke the other key", agentID, policy.Region)
+		return fmt.Sprintf("agent %s has another key in region %s: %s", agentID, policy.Region, advice)
 	}
 	return ""
 }

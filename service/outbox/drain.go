@@ -72,18 +72,20 @@ type submitter struct {
 	queues map[string]*sessionQueue // sessions with waiting items
 	paused map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
 
-	recorded map[string]bool // by agent: this round has finished one of its items
+	recorded   map[string]bool // by agent: this round has finished one of its items
+	registered map[string]bool // by agent: it needs no registration by this machine
 }
 
 func (o *Outbox) newSubmitter(force bool) *submitter {
 	sub := &submitter{
-		Outbox:   o,
-		region:   o.Connect(),
-		force:    force,
-		itemsMax: roundItemsMax,
-		queues:   map[string]*sessionQueue{},
-		paused:   map[string]*pausedError{},
-		recorded: map[string]bool{},
+		Outbox:     o,
+		region:     o.Connect(),
+		force:      force,
+		itemsMax:   roundItemsMax,
+		queues:     map[string]*sessionQueue{},
+		paused:     map[string]*pausedError{},
+		recorded:   map[string]bool{},
+		registered: map[string]bool{},
 	}
 	if policy, err := o.settings.Policy(); err == nil && policy.Region != "" {
 		sub.policy = policy

@@ -157,6 +157,9 @@ func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) er
 		}
 		sub.policy = policy
 	}
+	if err := sub.registerAgents(ctx, queues); err != nil {
+		return err
+	}
 
 	for _, queue := range queues {
 		if queue.Outdated {

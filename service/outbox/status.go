@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/service/settings"
@@ -42,25 +40,6 @@ func (o *Outbox) Status() (unsent []Unsent, denied map[string]string, err error)
 		}
 	})
 	return unsent, denied, err
-}
-
-// Agents returns the agent_ids that have records in the outbox, or a key in this region or in the former one, sorted.
-func (o *Outbox) Agents(former string) ([]string, error) {
-	var ids []string
-	err := o.store.View(func(tx *store.Tx) { ids = tx.WaitingAgents() })
-	for _, dir := range []string{settings.DirKeys, settings.DirKeys + "-" + former} {
-		for _, file := range o.settings.Glob(dir, "*.key") {
-			ids = append(ids, strings.TrimSuffix(filepath.Base(file), ".key"))
-		}
-	}
-
-	// Each id is made anew, because it goes into a command for an operator, and an agent may have changed the files.
-	for i, id := range ids {
-		_, agent, _ := strings.Cut(id, ".")
-		ids[i] = o.settings.AgentID(agent)
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids), err
 }
 
 // HeldBack returns a message if the region accepts the next record only later, for example because the agent's quota is

@@ -100,7 +100,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	}
 	if err != nil || agent.PublicKey != hex.EncodeToString(key[:]) || agent.Inactive || agent.SelfRegistered {
 		return nil, refuse(http.StatusForbidden, "agent %s is not registered with this key in the provider's "+
-			"region, or is revoked: `bizra join` shows the command with which an operator registers it", agentID)
+			"region, or is revoked: its machine must join with `bizra up --team LINE`", agentID)
 	}
 
 	p.remember(from)

@@ -167,7 +167,7 @@ func TestWhoMayUseASharedModel(t *testing.T) {
 		status int
 		want   string
 	}{
-		"unknown agent":    {func(r *region) { r.agent.AgentID = "bob" }, 403, "bizra join"},
+		"unknown agent":    {func(r *region) { r.agent.AgentID = "bob" }, 403, "bizra up --team"},
 		"another key":      {func(r *region) { r.agent.PublicKey = strings.Repeat("1", 64) }, 403, "not registered"},
 		"revoked":          {func(r *region) { r.agent.Revoked = 1 }, 403, "revoked"},
 		"chose its owner":  {func(r *region) { r.agent.SelfRegistered = true }, 403, "not registered"},

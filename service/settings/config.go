@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -116,8 +117,9 @@ func (c Config) Validate() error {
 	if c.Version != configVersion {
 		return fmt.Errorf("version is %d: this program knows version %d", c.Version, configVersion)
 	}
-	if c.Name == "" || PlainName(c.Name) != c.Name {
-		return fmt.Errorf("name is %q: it must have 1 to %d small letters, digits and single '-'", c.Name, nameBytesMax)
+	hasOtherBytes := strings.Trim(c.Name, "abcdefghijklmnopqrstuvwxyz0123456789-") != ""
+	if c.Name == "" || len(c.Name) > grant.NameBytesMax || hasOtherBytes {
+		return fmt.Errorf("name is %q: it must have 1 to %d small letters, digits and '-'", c.Name, grant.NameBytesMax)
 	}
 	if len(c.Person) > personBytesMax || !utf8.ValidString(c.Person) {
 		return fmt.Errorf("person is %.40q: it must have at most %d bytes of UTF-8", c.Person, personBytesMax)

@@ -37,7 +37,7 @@ type Home struct{ *Settings }
 
 // Open opens a home. If there is none, it creates one with the default configuration.
 func Open(dir string) (*Home, error) {
-	loaded, err := load(dir, &shared{keys: map[string]*pci.PrivateKey{}, settle: settleTime})
+	loaded, err := load(dir, &shared{settle: settleTime})
 	if err != nil {
 		return nil, err
 	}

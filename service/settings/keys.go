@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/calltext"
@@ -27,7 +28,18 @@ func AgentName(agent string) string {
 
 // AgentID returns the agent_id for an agent's name, such as "ada-laptop.claude-code".
 func (s *Settings) AgentID(agent string) string {
-	return s.Config.Name + "." + AgentName(agent)
+	if s.IsAlone() {
+		return s.Config.Name
+	}
+	return s.AgentPrefix() + AgentName(agent)
+}
+
+// AgentPrefix returns what the ids of this home's agents begin with.
+func (s *Settings) AgentPrefix() string {
+	if s.IsAlone() {
+		return s.Config.Name
+	}
+	return grant.AgentPrefix(s.Config.Name)
 }
 
 // KeyPath returns the path of an agent's key.
@@ -47,18 +59,7 @@ func (s *Settings) Keys() (keys []pci.Signer) {
 // Key returns the key of an agent, and creates it if there is none. It reads the file each time, because the user may
 // replace a revoked key while the service runs.
 func (s *Settings) Key(agentID string) (*pci.PrivateKey, error) {
-	s.shared.keysMu.Lock()
-	defer s.shared.keysMu.Unlock()
-
-	if key := s.shared.keys[agentID]; key != nil {
-		return key, nil
-	}
-
-	path := s.KeyPath(agentID)
-	key, err := pci.LoadKey(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		key, err = makeKey(path)
-	}
+	key, err := LoadOrMakeKey(s.KeyPath(agentID))
 	if err != nil {
 		return nil, fmt.Errorf("get the key of %s: %w", agentID, err)
 	}
@@ -75,7 +76,7 @@ func (s *Settings) AddAgent(agent string) error {
 	defer s.shared.keysMu.Unlock()
 
 	path := s.KeyPath(id)
-	if s.shared.keys[id] != nil || !homefile.Missing(path) {
+	if !homefile.Missing(path) {
 		return nil
 	}
 	if n := len(s.Glob(DirKeys, "*.key")); n >= agentsMax {
@@ -85,6 +86,15 @@ func (s *Settings) AddAgent(agent string) error {
 
 	_, err := makeKey(path)
 	return err
+}
+
+// LoadOrMakeKey returns the key in a file, which it creates if there is none. Processes that race get the same key.
+func LoadOrMakeKey(path string) (*pci.PrivateKey, error) {
+	key, err := pci.LoadKey(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return makeKey(path)
+	}
+	return key, err
 }
 
 // makeKey creates a key file, unless another process was faster, and returns the key in the file.
@@ -101,7 +111,10 @@ func makeKey(path string) (*pci.PrivateKey, error) {
 
 // RenamedAgent returns the agent_id of an agent after its machine got a name.
 func RenamedAgent(agentID, name string) string {
-	_, agent, _ := strings.Cut(agentID, ".")
+	_, agent, hasPrefix := strings.Cut(agentID, ".")
+	if !hasPrefix { // it is the only agent of a container
+		return name
+	}
 	return name + "." + agent
 }
 
@@ -125,5 +138,13 @@ func (s *Settings) ChangeKeys(from, to string) error {
 	return errors.Join(err, durable.SyncDirs(s.Dir))
 }
 
-// HasKeyInMemory reports whether an agent's key has no file; see [OpenAlone].
-func (s *Settings) HasKeyInMemory(agentID string) bool { return s.shared.keys[agentID] != nil }
+// TeamInvitation returns the id of the invitation with which this machine has joined its team, or "".
+func (s *Settings) TeamInvitation() string {
+	var team struct{ Invitation string }
+	_, _ = homefile.ReadJSON(s.Path(FileTeam), &team) // with a damaged file, the service does not start
+	return team.Invitation
+}
+
+// TeamKeyFile returns the name of the file with this machine's key in a team. Each invitation gets a key of its own,
+// because a revoked key never counts again.
+func TeamKeyFile(invitationID string) string { return PlainName("team-"+invitationID) + ".key" }

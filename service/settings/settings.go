@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +16,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/homefile"
 )
@@ -42,8 +42,8 @@ type shared struct {
 	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
 	settle   time.Duration            // settleTime, except in tests
 
-	keysMu sync.Mutex
-	keys   map[string]*pci.PrivateKey // by agent_id; only keys that have no file, see [OpenAlone]
+	region *http.Client // of a container; see [OpenAlone]
+	keysMu sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
 }
 
 func load(dir string, common *shared) (*Settings, error) {
@@ -107,7 +107,8 @@ func (s *Settings) Path(parts ...string) string {
 
 // Connect returns a client for the nodes of the configuration. It sets cfg.URLs.
 func (s *Settings) Connect(cfg client.Config) *client.Client {
-	cfg.URLs = s.Config.Nodes
+	cfg.URLs = s.Nodes()
+	cfg.HTTPClient = cmp.Or(s.shared.region, cfg.HTTPClient)
 	cfg.UserAgent = cmp.Or(cfg.UserAgent, "bizra-hook")
 	cfg.Keys = s.Keys
 	cfg.Token = cmp.Or(cfg.Token, tokenFor(cfg.URLs))

@@ -208,16 +208,19 @@ func ReceiverSetting(text []byte) string {
 	return fmt.Sprintf("%.200s (%s)", to.URL, homefile.ShortDigest(text))
 }
 
-// teamSetting identifies a team by its region and the document at the time of joining. The addresses change without the
-// user.
+// teamSetting identifies a team by its region, the invitation, and the document at the time of joining. The addresses
+// change without the user.
 func teamSetting(data []byte) string {
 	var t struct {
-		Region   string
-		Document json.RawMessage
+		Region     string
+		Invitation string
+		OwnName    string `json:"own_name"`
+		Document   json.RawMessage
 	}
 	_ = json.Unmarshal(data, &t) // a damaged file is no team that the approver signed
 	var document bytes.Buffer
 	_ = json.Compact(&document, t.Document)
+	document.WriteString(t.Invitation + " " + t.OwnName)
 	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))
 }
 

@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -29,11 +30,8 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// Files of a user who joined a team, besides [settings.FileTeam].
-const (
-	fileKey    = "team.key"         // identifies this machine to the region's nodes
-	fileVoters = "team-voters.json" // what the service has learned about the voters of the region
-)
+// fileVoters has what the service has learned about the voters of the region.
+const fileVoters = "team-voters.json"
 
 const (
 	fileVersion  = 1
@@ -46,6 +44,12 @@ type Team struct {
 	Addresses []string        `json:"addresses"` // of nodes, with /p2p/ID
 	Region    string          `json:"region"`
 	Document  json.RawMessage `json:"document"` // federation document at the time of joining
+
+	// Invitation identifies the line that was used, and is no secret. It is empty if the machine has joined a region
+	// with open registration by its address.
+	Invitation string `json:"invitation,omitempty"`
+	OwnName    string `json:"own_name,omitempty"` // of this machine in its own region
+	Approver   string `json:"approver,omitempty"` // public key that the region has been offered
 
 	Parsed *federation.Document `json:"-"`
 }
@@ -62,7 +66,7 @@ func Read(dir userdir.Dir) (*Team, error) {
 
 	t, err := parse(text)
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w: `bizra join --leave` goes back to a region of this machine",
+		return nil, fmt.Errorf("read %s: %w: `bizra up --no-team` goes back to a region of this machine",
 			dir.Path(settings.FileTeam), err)
 	}
 	return t, nil
@@ -93,7 +97,9 @@ func parse(data []byte) (*Team, error) {
 func (t *Team) Name() string { return t.Region + " of " + t.Parsed.Name }
 
 // KeyName returns the name of the folder with the agents' keys for this region.
-func (t *Team) KeyName() string { return t.Parsed.Name + "." + t.Region }
+func (t *Team) KeyName() string {
+	return strings.TrimSuffix(t.Parsed.Name+"."+t.Region+"."+t.Invitation, ".")
+}
 
 // nodes returns the addresses from joining, then those of the document's voters.
 func (t *Team) nodes() ([]peer.AddrInfo, error) {
@@ -131,13 +137,8 @@ func CheckSigned(dir userdir.Dir) error {
 	return err
 }
 
-// Save stores the team. It creates the key of this machine if there is none.
+// Save stores the team.
 func (t *Team) Save(dir userdir.Dir) error {
-	if !dir.Has(fileKey) {
-		if err := MakeKey(dir); err != nil {
-			return err
-		}
-	}
 	text, err := json.MarshalIndent(t, "", "  ")
 	if err != nil {
 		return err
@@ -153,23 +154,11 @@ func (t *Team) Prefer(address string) {
 	t.Addresses = t.Addresses[:min(len(t.Addresses), addressesMax)]
 }
 
-// MakeKey creates the key of this machine, or replaces it.
-func MakeKey(dir userdir.Dir) error {
-	if err := durable.RemoveIfExists(dir.Path(fileKey)); err != nil {
-		return fmt.Errorf("replace the key of this machine: %w", err)
-	}
-	key, err := pci.GenerateKey()
+// key returns the key of this machine in the team, and creates it if there is none.
+func (t *Team) key(dir userdir.Dir) (*pci.PrivateKey, error) {
+	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.Invitation)))
 	if err != nil {
-		return err
-	}
-	return key.Save(dir.Path(fileKey))
-}
-
-// Key returns the key of this machine.
-func Key(dir userdir.Dir) (*pci.PrivateKey, error) {
-	key, err := pci.LoadKey(dir.Path(fileKey))
-	if err != nil {
-		return nil, fmt.Errorf("read the key of this machine: %w", err)
+		return nil, fmt.Errorf("get the key of this machine: %w", err)
 	}
 	return key, nil
 }
@@ -192,17 +181,14 @@ func (t *Team) finder(h host.Host, state []byte) *discover.Finder {
 }
 
 // Ask reads the federation document from a node.
-func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*Team, error) {
+func Ask(ctx context.Context, address, version string) (*Team, error) {
 	h, err := login.NewHost(nil, version)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Close()
 
-	joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{address}, Pin: pin, Once: true})
-	if errors.Is(err, p2p.ErrPin) {
-		return nil, fmt.Errorf("nothing changed: %w", err)
-	}
+	joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{address}, Once: true})
 	if err != nil {
 		return nil, fmt.Errorf("nothing changed: %w: check that the node runs and that its port is open; "+
 			"`bizra status` there shows its address", err)

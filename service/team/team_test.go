@@ -2,28 +2,10 @@ package team
 
 import (
 	"encoding/json"
-	"errors"
-	"os"
-	"path/filepath"
-	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/service/userdir"
 )
-
-// TestATeamKeyThatCannotBeRemoved: the error names only the cause. An attempt to save would add the advice to choose
-// another name.
-func TestATeamKeyThatCannotBeRemoved(t *testing.T) {
-	dir := userdir.Dir(t.TempDir())
-	if err := os.MkdirAll(filepath.Join(dir.Path(fileKey), "inside"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := MakeKey(dir); !errors.Is(err, syscall.ENOTEMPTY) || strings.Contains(err.Error(), "exists already") {
-		t.Errorf("got %v, want only the error of the removal", err)
-	}
-}
 
 // FuzzTeam reads the file that says which region a laptop joined.
 func FuzzTeam(f *testing.F) {

@@ -1,7 +1,6 @@
 package team
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
-	"sync"
 
 	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
@@ -32,44 +30,56 @@ type tunnel struct {
 func (t *Team) OpenTunnel(
 	dir userdir.Dir, version string, log *slog.Logger,
 ) (proxy http.Handler, stop func() error, err error) {
-	key, err := Key(dir)
+	key, err := t.key(dir)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	h, err := login.NewHost(key, version)
+	conn, err := login.Connect(login.Target{
+		Key:       key,
+		Document:  t.Parsed,
+		Region:    t.Region,
+		Addresses: t.Addresses,
+		Voters:    KnownVoters(dir),
+		Save:      func(state []byte) error { return SaveVoters(dir, state) },
+		Version:   version,
+		Log:       log,
+	})
 	if err != nil {
 		return nil, nil, err
 	}
 
 	u := &tunnel{home: dir, team: t}
-	voters := t.finder(h, KnownVoters(dir))
-	ctx, cancel := context.WithCancel(context.Background())
-	var finder sync.WaitGroup
-	finder.Go(func() { voters.Run(ctx, func(state []byte) error { return SaveVoters(dir, state) }, log) })
 	proxy = &httputil.ReverseProxy{
-		Transport:    login.NewLink(h, t.Region, voters),
+		Transport:    conn,
 		ErrorHandler: u.unanswered,
 		ErrorLog:     slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: t.Region}) },
 	}
 
-	return proxy, func() error {
-		cancel()
-		finder.Wait()
-		return h.Close()
-	}, nil
+	return proxy, conn.Close, nil
 }
 
-// machineUnknown ends the message of a tunnel whose key the region refuses.
-const machineUnknown = "does not know this machine yet, or has revoked it: " +
-	"`bizra join` shows the command that an operator must run. " +
-	"A revoked machine first needs a new name: `bizra join --name NAME`"
+// joinAgain ends the message of a tunnel whose key the region refuses.
+const joinAgain = ": ask an operator for a new line, and run `bizra up --team LINE`; " +
+	"or leave with `bizra up --no-team`"
 
-// IsMachineUnknown reports whether a request to the service failed because the region refuses this machine's key.
-func IsMachineUnknown(err error) bool {
+// IsShutOut reports whether a request to the service failed because the region refuses this machine's key.
+func IsShutOut(err error) bool {
 	p, ok := errors.AsType[*client.Problem](err)
-	return ok && strings.HasSuffix(p.Detail, machineUnknown)
+	return ok && strings.HasSuffix(p.Detail, joinAgain)
+}
+
+// whyShutOut explains an error that matches [p2p.ErrCallRefused].
+func (u *tunnel) whyShutOut(err error) string {
+	switch {
+	case errors.Is(err, p2p.ErrAccessRevoked):
+		return "region " + u.team.Region + " has revoked this machine"
+	case errors.Is(err, p2p.ErrAccessExpired):
+		return "the access of this machine to region " + u.team.Region + " has expired"
+	default:
+		return "region " + u.team.Region + " does not admit this machine"
+	}
 }
 
 // hasPolicy reports whether the hooks have a constitution of the region.
@@ -85,8 +95,7 @@ func (u *tunnel) hasPolicy() bool {
 // unanswered answers a request if no node of the region did.
 func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
 	if r.Method == http.MethodGet && r.URL.Path == "/v1/policy" && !u.hasPolicy() {
-		// The hooks need a constitution before the machine is registered. The one from joining must not replace a later
-		// one.
+		// The hooks need a constitution at once. The one from joining must not replace a later one.
 		w.Header().Set("Content-Type", client.MediaJSON)
 		_ = json.NewEncoder(w).Encode(u.team.policy()) // an error means that the client has gone
 		return
@@ -96,10 +105,10 @@ func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
 		Title:  http.StatusText(http.StatusServiceUnavailable),
 		Status: http.StatusServiceUnavailable,
 		Detail: fmt.Sprintf("no node of region %s answers: %v; "+
-			"if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err),
+			"if its servers have changed, run `bizra up --team ADDRESS` with a new one", u.team.Region, err),
 	}
 	if errors.Is(err, p2p.ErrCallRefused) {
-		p.Detail = "region " + u.team.Region + " " + machineUnknown
+		p.Detail = u.whyShutOut(err) + joinAgain
 
 		// The code makes the governor deny calls. The status stays, so that a client tries another voter first.
 		p.Code = new(pci.RejectRoleViolation)

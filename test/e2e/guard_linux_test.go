@@ -16,12 +16,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/storage/userfile"
 )
 
 // guardChild is a guard as an SDK runs it.
@@ -202,7 +198,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	recorded("done", "unknown", "unknown")
 }
 
-// container is a region that needs tokens, a program that has only an agent's key and a volume, and a person outside
+// container is a region that needs tokens, a program that has only an invitation and a volume, and a person outside
 // who approves.
 type container struct {
 	voter       *Node
@@ -220,21 +216,15 @@ func newContainer(t *testing.T) *container {
 		volume:  volume,
 		voter:   r.Voters[0],
 		app:     newUser(t),
-		person:  newUser(t),
+		person:  upWithApprover(t),
 		command: []string{built.guard},
 	}
 
-	c.approverKey = filepath.Join(c.person.home, "ada.key")
-	ada, err := keyfile.Create(c.approverKey, []byte(passphrase))
-	document, err2 := userfile.ReadDocument(r.Document)
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	c.approverKey = filepath.Join(c.person.home, ".bizra", "approver.key")
+	c.person.signs("up", "--team", laptopLine(r, c.voter, "ada", "--owner", "shop"))
+	operateAt(r, c.voter, "access", "accept", "ada.approver", "--yes")
 
-	node, key, outbox := c.voter.Ready.HTTP, filepath.Join(c.app.home, "agent.key"), volume
-	public := strings.TrimSpace(r.MustBizra("keygen", "--out", key))
-	r.MustBizra("agent", "register", "--node", node, "--operator-key", r.Operator, "--owner", "acme", "--agent", "shop.support-bot="+public,
-		"--approver-agent", localapi.ApproverID(ada.Public())+"="+federation.Key(ada.Public()).String())
+	outbox := volume
 	if exec.CommandContext(t.Context(), "unshare", "-Urm", "mount", "--bind", volume, volume).Run() == nil { // not every system permits it
 		outbox = filepath.Join(c.app.home, "outbox")
 		c.command = []string{
@@ -245,16 +235,9 @@ func newContainer(t *testing.T) *container {
 	}
 
 	t.Logf("the guard runs as %q", c.command)
-	token := func(role string) string {
-		return "BIZRA_TOKEN=" + strings.TrimSpace(r.MustBizra("token", "create", "--node", node, "--operator-key", r.Operator, "--name", role, "--role", role))
-	}
-	c.app.env = []string{
-		"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_PIN=%x", document.Digest()),
-		"BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox,
-	}
-	c.person.env = []string{"BIZRA_NODE=" + node, token("approver"), "BIZRA_HOME=" + volume}
+	line := lineIn(operateAt(r, c.voter, "invite", "agent", "--name", "support-bot", "--owner", "shop", "--reusable", "--max", "1"))
+	c.app.env = []string{"BIZRA_INVITATION=" + line, "BIZRA_OUTBOX=" + outbox}
 	c.voter.Stop()
-	t.Cleanup(func() { c.person.env = nil })
 	return c
 }
 
@@ -274,8 +257,8 @@ func TestGuardInAContainer(t *testing.T) {
 	const reset, burst = "git reset --hard", 100
 	c := newContainer(t)
 	g := c.app.guard(c.command...)
-	if a := g.begin("early", "ls", "deny"); !strings.Contains(a.Reason, "has not sent its rules") {
-		t.Errorf("before the first contact with the region: %+v, want that the rules are missing", a)
+	if a := g.begin("early", "ls", "deny"); !strings.Contains(a.Reason, "no voter") {
+		t.Errorf("before the first contact with the region: %+v, want that no voter answers", a)
 	}
 	c.startRegion()
 	id := g.begin("reset", reset, "wait").Approval
@@ -290,7 +273,9 @@ func TestGuardInAContainer(t *testing.T) {
 	if !strings.Contains(forged.Reason, "the region refused the approval") {
 		t.Errorf("with a forged approval: %+v, want that the region refuses it", forged)
 	}
-	if screen, code := c.person.terminal([][2]string{{"passphrase of", passphrase}}, "approve", forged.Approval, "--key", c.approverKey); code != 0 || !strings.Contains(screen, reset) {
+	outside := *c.person
+	outside.env = append(slices.Clone(outside.env), "BIZRA_HOME="+c.volume)
+	if screen, code := outside.terminal([][2]string{{"passphrase of", passphrase}}, "approve", forged.Approval, "--key", c.approverKey); code != 0 || !strings.Contains(screen, reset) {
 		t.Fatalf("bizra approve: exit %d, want 0 and the call; the screen:\n%s", code, screen)
 	}
 	g.begin("reset", reset, "allow")
@@ -322,10 +307,7 @@ func TestGuardInAContainer(t *testing.T) {
 		t.Errorf("the results in the ledger are %q, want %d done and one unknown; the guard's log: %s",
 			got, burst+2, &g.log)
 	}
-	if listed := c.person.must("log"); !strings.Contains(listed, "support-bot") {
+	if listed := outside.must("log"); !strings.Contains(listed, "support-bot") {
 		t.Errorf("bizra log outside the container: %s, want the agent's calls", listed)
-	}
-	if keys, _ := filepath.Glob(filepath.Join(c.volume, "keys", "*")); len(keys) > 0 {
-		t.Errorf("the volume has the keys %q, want none", keys)
 	}
 }

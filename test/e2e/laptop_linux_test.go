@@ -5,40 +5,48 @@ import (
 	"testing"
 )
 
-// TestApproveWithOpenRegistration: agents register themselves there, but an approver needs an operator, and the owner
-// of the agents.
-func TestApproveWithOpenRegistration(t *testing.T) {
+// signs runs a command that asks for the passphrase once, and returns the screen.
+func (u *user) signs(args ...string) string {
+	u.t.Helper()
+	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, args...)
+	if code != 0 {
+		u.t.Fatalf("bizra %s: exit %d, want 0; the screen:\n%s", args[0], code, screen)
+	}
+	return screen
+}
+
+// TestLaptopApprovesOnceAccepted chooses its passphrase after joining. With open registration, an agent that the laptop
+// did not register would be its own owner, and nobody could approve its calls.
+func TestLaptopApprovesOnceAccepted(t *testing.T) {
 	t.Parallel()
-	const reset = "git reset --hard"
+	const reset, waits = "git reset --hard", "`bizra access accept ada.approver`"
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
-	u := upWithApprover(t)
-	signs := [][2]string{{"passphrase of", passphrase}}
-	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "join", r.Voters[0].Ready.Address); code != 0 || !strings.Contains(screen, "--approver-agent") {
-		t.Fatalf("bizra join: exit %d, want 0 and the command for the approver's key; the screen:\n%s", code, screen)
+	voter, u := r.Voters[0], newUser(t)
+	u.must("up", "--yes", "--team", laptopLine(r, voter, "ada"))
+
+	chooses := [][2]string{{"passphrase (empty", passphrase}, {"again", passphrase}}
+	if screen, code := u.terminal(chooses, "up", "--yes", "--approver"); code != 0 || !strings.Contains(screen, waits) {
+		t.Fatalf("bizra up --yes --approver: exit %d, want 0 and that the key waits; the screen:\n%s", code, screen)
 	}
-	u.call("c1", "go test ./...")
-	u.awaitRecorded(r.Voters[0].Client(), 1)
-	id := u.waits(reset)
-	registerLaptop(t, r, r.Voters[0], u.must("join"))
-	if screen, code := u.terminal(signs, "approve", id); code != 0 || !u.passes(reset) {
-		t.Errorf("bizra approve: exit %d, want 0 and that the call passes; the screen:\n%s", code, screen)
-	}
-	if out := u.must("join"); strings.Contains(out, "agent register") {
-		t.Errorf("after the registration, bizra join prints %s", out)
+	if out := u.must("status"); !strings.Contains(out, waits) {
+		t.Errorf("bizra status prints\n%swant that the key waits", out)
 	}
 
-	// The agent of an SDK comes later, and registers itself.
-	reason := u.sdkCall("shop", "refund_payment")
-	_, id, _ = strings.Cut(reason, "bizra approve ")
+	id := u.waits(reset)
+	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "approve", id)
+	if code == 0 || !strings.Contains(screen, "has not accepted your key") {
+		t.Errorf("bizra approve with a key that waits: exit %d, want a refusal; the screen:\n%s", code, screen)
+	}
+
+	operateAt(r, voter, "access", "accept", "ada.approver", "--yes")
+	u.signs("approve", id)
+	if out := u.must("status"); !u.passes(reset) || strings.Contains(out, waits) {
+		t.Errorf("after the key was accepted, the approved call is denied, or the key still waits:\n%s", out)
+	}
+
+	_, id, _ = strings.Cut(u.sdkCall("shop", "refund_payment"), "bizra approve ")
 	id, _, _ = strings.Cut(id, "`")
-	u.must("hook", "flush")
-	if screen, code := u.terminal(signs, "approve", id); code != 3 || !strings.Contains(screen, "not registered for your owner") {
-		t.Errorf("bizra approve: exit %d, want 3 and advice; the screen:\n%s", code, screen)
-	}
-	registerLaptop(t, r, r.Voters[0], u.must("join"))
-	if screen, code := u.terminal(signs, "approve", id); code != 0 {
-		t.Errorf("bizra approve after the registration: exit %d, want 0; the screen:\n%s", code, screen)
-	}
+	u.signs("approve", id)
 }
 
 // TestVariableNamesAnotherLedger: $BIZRA_NODE is still set from the tour when the user turns to the agents of this

@@ -10,20 +10,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// registerLaptop runs the command that `bizra join` has printed, as an operator would.
-func registerLaptop(t *testing.T, r *Region, at *Node, printed string) {
-	t.Helper()
-	command := regexp.MustCompile(`(?s)bizra agent register.*?\n\n`).FindString(printed)
-	if command == "" {
-		t.Fatalf("bizra join prints no command for the operator: %s", printed)
-	}
-	r.MustBizra(strings.Fields(strings.NewReplacer("\\\n", " ", "FILE", r.Operator, "URL", at.Ready.HTTP).Replace(command))[1:]...)
+// operateAt runs a command as the region's operator, and returns what it prints.
+func operateAt(r *Region, at *Node, args ...string) string {
+	return r.MustBizra(append(args, "--node", at.Ready.HTTP, "--operator-key", r.Operator)...)
+}
+
+func lineIn(printed string) string { return regexp.MustCompile(`bz1\S+`).FindString(printed) }
+
+// laptopLine returns a new invitation for a laptop.
+func laptopLine(r *Region, at *Node, name string, flags ...string) string {
+	return lineIn(operateAt(r, at, append([]string{"invite", "laptop", "--name", name}, flags...)...))
 }
 
 // sdkCall makes a call of an agent that is not an agent CLI. It returns the reason if the call may not run.
@@ -53,41 +54,28 @@ func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	if reason := u.sdkCall("early", "weather"); reason != "" {
 		t.Fatalf("the call was denied, want it allowed: %s", reason)
 	}
-	out, said, _ := u.run("join", voter.Ready.Address)
-	if !strings.Contains(out, ".early=") || !strings.Contains(said, "Earlier memories") {
-		t.Errorf("bizra join must name the agent that worked before, and say where its memories stay:\n%s%s", said, out)
+	if _, said, code := u.run("up", "--team", laptopLine(r, voter, "ada")); code != 0 || !strings.Contains(said, "Earlier memories") {
+		t.Fatalf("bizra up --team: exit %d, want 0 and where the memories stay:\n%s", code, said)
 	}
-	registerLaptop(t, r, voter, out)
+	if reason := u.sdkCall("planner", "weather"); reason != "" {
+		t.Fatalf("a new agent's first call was denied, want it allowed: %s", reason)
+	}
+	u.awaitRecorded(voter.Client(), 1)
 
-	// A call runs if the region does not answer in time, and is then recorded after the registration.
-	ran := 0
-	awaitAnswer := func(denied bool) {
-		Await(t, fmt.Sprint("wait until the new agent's denial is ", denied), func(context.Context) error {
-			reason := u.sdkCall("planner", "weather")
-			if reason == "" {
-				ran++
-			}
-			if (reason != "") != denied {
-				return fmt.Errorf("its call gets the answer %q", reason)
-			}
-			return nil
-		})
+	voter.Stop()
+	if reason := u.sdkCall("offline", "weather"); reason != "" {
+		t.Fatalf("without a region, a new agent's call was denied, want it allowed: %s", reason)
 	}
-	awaitAnswer(true)
-	registerLaptop(t, r, voter, u.must("join"))
-	awaitAnswer(false)
-	u.awaitRecorded(voter.Client(), ran)
+	voter.Start()
+	u.awaitRecorded(voter.Client(), 2)
 }
 
-// TestLaptopUsesAnyVoter joins through a member, and then loses that member and each voter in turn.
+// TestLaptopUsesAnyVoter loses each voter in turn.
 func TestLaptopUsesAnyVoter(t *testing.T) {
 	t.Parallel()
 	r := bootstrapRegion(t)
-	member := join(t, r, r.Voters[0], "a-4")
 	u := newUser(t)
-	u.up()
-	registerLaptop(t, r, r.Voters[0], u.must("join", member.Ready.Address))
-	member.Kill()
+	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], "ada"))
 	for i, down := range r.Voters {
 		down.Kill()
 		u.call(fmt.Sprint("c", i), "go test ./...")
@@ -109,19 +97,6 @@ func writePayload(t *testing.T, r *Region) string {
 	return path
 }
 
-func documentDigest(t *testing.T, r *Region) string {
-	t.Helper()
-	text, err := os.ReadFile(r.Document)
-	if err != nil {
-		t.Fatal(err)
-	}
-	d, err := federation.Parse(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return fmt.Sprintf("%x", d.Digest())
-}
-
 // TestLaptopFollowsItsRegion keeps a laptop while the only voter is replaced, moves, and is restored from a backup.
 func TestLaptopFollowsItsRegion(t *testing.T) {
 	t.Parallel()
@@ -129,10 +104,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	first := r.Voters[0]
 	u := newUser(t)
 	u.up()
-	if _, said, code := u.run("join", first.Ready.Address, "--pin", strings.Repeat("0", 64)); code != 1 || !strings.Contains(said, "pin") {
-		t.Errorf("with a wrong pin, bizra join ends with %d: %s", code, said)
-	}
-	registerLaptop(t, r, first, u.must("join", first.Ready.Address))
+	u.must("up", "--team", laptopLine(r, first, "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(first.Client(), 1)
 
@@ -162,25 +134,22 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 
 	second.Stop()
 	u.call("c3", "go build ./...")
-	if _, said, code := u.run("join", "--leave"); code != 2 || !strings.Contains(said, "would never get these records") {
-		t.Fatalf("with waiting records, bizra join --leave ends with %d: %s", code, said)
+	if _, said, code := u.run("up", "--no-team"); code != 2 || !strings.Contains(said, "would never get these records") {
+		t.Fatalf("with waiting records, bizra up --no-team ends with %d: %s", code, said)
 	}
-	if out := u.must("status"); !strings.Contains(out, "run `bizra join ADDRESS`") {
+	if out := u.must("status"); !strings.Contains(out, "run `bizra up --team ADDRESS`") {
 		t.Errorf("without a voter, bizra status prints\n%s", out)
 	}
-	if out := u.must("join"); strings.Contains(out, "agent register") {
-		t.Errorf("without a voter, bizra join asks to register agents again:\n%s", out)
-	}
 	namesake := Bootstrap(t, Options{Voters: 1})
-	if _, said, code := u.run("join", namesake.Voters[0].Ready.Address); code != 1 || !strings.Contains(said, "another ledger of the same name") {
-		t.Errorf("with another region of the same name, bizra join ends with %d: %s", code, said)
+	if _, said, code := u.run("up", "--team", namesake.Voters[0].Ready.Address); code != 1 || !strings.Contains(said, "another ledger of the same name") {
+		t.Errorf("with another region of the same name, bizra up --team ends with %d: %s", code, said)
 	}
 	rejoin := func(n *Node, calls int) {
 		t.Helper()
 		n.Start()
 		n.AwaitReady()
-		if out := u.must("join", n.Ready.Address); !strings.HasPrefix(out, "new records go to region a of a\n") {
-			t.Errorf("with a new address, bizra join prints %s", out)
+		if out := u.must("up", "--team", n.Ready.Address); !strings.Contains(out, "go to region a of a, as ada\n") {
+			t.Errorf("with a new address, bizra up --team prints %s", out)
 		}
 		u.awaitRecorded(n.Client(), calls)
 	}
@@ -196,17 +165,16 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	recovery{t, r, restored, []string{"--yes", "--backup", backup}}.done()
 	rejoin(restored, 2)
 	newcomer := newUser(t) // its first document is not the region's first
-	newcomer.up()
-	newcomer.must("join", restored.Ready.Address)
+	newcomer.must("up", "--yes", "--team", laptopLine(r, restored, "bob"))
 
-	// With a pin and the user's consent, waiting records go to another ledger.
+	// With a line and the user's consent, waiting records go to another ledger.
 	restored.Kill()
 	u.call("c5", "make test")
-	change := []string{"join", namesake.Voters[0].Ready.Address, "--pin", documentDigest(t, namesake)}
+	change := []string{"up", "--team", laptopLine(namesake, namesake.Voters[0], "ada")}
 	if _, said, code := u.run(change...); code != 2 || !strings.Contains(said, "would never get these records") {
-		t.Fatalf("with a pin and waiting records, bizra join ends with %d: %s", code, said)
+		t.Fatalf("with a line and waiting records, bizra up --team ends with %d: %s", code, said)
 	}
-	registerLaptop(t, namesake, namesake.Voters[0], u.must(append(change, "--yes")...))
+	u.must(append(change, "--yes")...)
 	u.awaitRecorded(namesake.Voters[0].Client(), 1)
 	if s := u.status(); s.Refused != 0 {
 		t.Errorf("the laptop has given up records: %+v", s)
@@ -220,7 +188,7 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := newUser(t)
 	u.up()
-	u.must("join", r.Voters[0].Ready.Address)
+	u.must("up", "--team", r.Voters[0].Ready.Address)
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(r.Voters[0].Client(), 1) // the hooks have the region's constitution now
 	r.Voters[0].Kill()

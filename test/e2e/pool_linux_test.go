@@ -23,8 +23,7 @@ import (
 func poolUser(t *testing.T, r *Region, name string) *user {
 	t.Helper()
 	u := newUser(t)
-	u.up()
-	registerLaptop(t, r, r.Voters[0], u.must("join", r.Voters[0].Ready.Address, "--name", name))
+	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], name, "--owner", "team"))
 	return u
 }
 
@@ -120,8 +119,6 @@ func TestPoolOfPeers(t *testing.T) {
 		return string(text), answer.Header.Get("Bizra-Proof")
 	}
 
-	expect(ask("hello"), http.StatusForbidden, "`bizra join`")
-	registerLaptop(t, r, voter, consumer.must("join"))
 	refusal, _ := expect(ask("hello"), http.StatusPaymentRequired, "no license")
 	command := func(name string) []string {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))

@@ -53,16 +53,17 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 	shows("calls are sent to "+receiver, false)
 	u.must("hook", "export", "off")
 
-	team := Bootstrap(t, Options{Voters: 1}).Voters[0].Ready.Address
-	if _, stderr, code := u.run("join", team, "--yes"); code != 1 || !strings.Contains(stderr, "needs your signature") {
-		t.Errorf("bizra join without a terminal: exit %d, %s", code, stderr)
+	region := Bootstrap(t, Options{Voters: 1})
+	team := laptopLine(region, region.Voters[0], "ada")
+	if _, stderr, code := u.run("up", "--team", team, "--yes"); code != 1 || !strings.Contains(stderr, "needs your signature") {
+		t.Errorf("bizra up --team without a terminal: exit %d, %s", code, stderr)
 	}
-	signs("join", team, "--yes")
+	signs("up", "--team", team, "--yes")
 	shows("go to region", false)
 	if err := os.Truncate(filepath.Join(u.home, ".bizra", "team.json"), 9); err != nil {
 		t.Fatal(err)
 	}
-	signs("join", "--leave", "--yes")
+	signs("up", "--no-team", "--yes")
 	shows("only on this machine", false)
 
 	if err := os.Remove(filepath.Join(u.home, ".bizra", "approver.key")); err != nil || u.passes(harm) {

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/node/invitation"
 )
 
 // TestUp follows a developer from the first `bizra up` to `bizra down`.
@@ -233,7 +235,7 @@ func TestUpExplains(t *testing.T) {
 	}
 }
 
-// TestJoinTeam sends a laptop's records to a team's region. The operator registers the laptop later.
+// TestJoinTeam sends a laptop's records to a team's region.
 func TestJoinTeam(t *testing.T) {
 	t.Parallel()
 	team := Bootstrap(t, Options{Name: "acme", Voters: 1})
@@ -245,43 +247,20 @@ func TestJoinTeam(t *testing.T) {
 
 	first := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))[1]
 
-	wrong := regexp.MustCompile(`/tcp/\d+`).ReplaceAllString(node.Ready.Address, "/tcp/1")
-	if out, stderr, code := u.run("join", wrong); code != 1 || out != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "check that the node runs") {
-		t.Errorf("with a wrong port, bizra join ends with %d and prints\n%s%s", code, out, stderr)
-	}
-	out := u.must("join", node.Ready.Address)
-	u.awaitHookAnswer("does not know this machine")
-	if answer := u.event("PreToolUse", "c3", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
-		t.Errorf("before the laptop is registered, deleting the system is answered %s, want a denial", answer)
-	}
-	if out := u.must("status"); !strings.Contains(out, "go to region acme of acme; region acme does not know this machine yet") {
-		t.Errorf("before the laptop is registered, bizra status prints\n%s", out)
-	}
-	if s := u.status(); s.Region != "acme" || s.Unsent == 0 {
-		t.Errorf("before the laptop is registered its status is %+v, want region acme and records that wait", s)
-	}
-
-	// The operator runs the printed command with the right key.
-	operate := func(printed string) []string {
-		command := regexp.MustCompile(`(?s)bizra agent register.*?\n\n`).FindString(printed)
-		if command == "" {
-			t.Fatalf("bizra join prints no command for the operator: %s", printed)
+	line := laptopLine(team, node, "ada")
+	for range 2 {
+		if out := u.must("up", "--team", line); !strings.Contains(out, "go to region acme of acme, as ada\n") {
+			t.Errorf("bizra up --team prints %s, want the region and the laptop's name", out)
 		}
-		return strings.Fields(strings.NewReplacer("\\\n", " ", "FILE", team.Operator, "URL", node.Ready.HTTP).Replace(command))[1:]
 	}
-	u.must(operate(out)...) // the operator may use bizra on the same machine
-	u.awaitHookAnswer("{}")
 	u.call("c2", "git diff")
 	u.awaitRecorded(node.Client(), 1) // the call before joining stays in the laptop's own ledger
-	if out := u.must("join"); !strings.HasPrefix(out, "new records go to region acme of acme\n") {
-		t.Errorf("once the laptop is registered, bizra join prints %s", out)
-	}
 	var agents struct {
 		Agents []struct {
 			ID string `json:"agent_id"`
 		}
 	}
-	if err := json.Unmarshal([]byte(u.must("agent", "list", "--json")), &agents); err != nil || len(agents.Agents) < 3 {
+	if err := json.Unmarshal([]byte(u.must("agent", "list", "--json")), &agents); err != nil || len(agents.Agents) != 2 {
 		t.Errorf("commands of the laptop read %+v (%v), want the team's agents", agents, err)
 	}
 
@@ -295,7 +274,7 @@ func TestJoinTeam(t *testing.T) {
 		return nil
 	})
 	u.must("bundle", own[1], "--wait")
-	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra join`") {
+	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra up --team`") {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: the signed proof in the ledger says the same") {
@@ -305,7 +284,7 @@ func TestJoinTeam(t *testing.T) {
 		t.Errorf("without the agent's key, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 
-	u.must("join", "--leave")
+	u.must("up", "--no-team")
 	if sessions := u.must("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "validated") {
 		t.Errorf("joining did not end the sessions of the laptop's own ledger:\n%s", sessions)
 	}
@@ -315,33 +294,49 @@ func TestJoinTeam(t *testing.T) {
 		t.Errorf("after leaving, the status is %+v", s)
 	}
 
-	// A user who leaves before being registered loses nothing.
+	// The laptop has kept its keys, so its own line works again.
+	u.must("up", "--team", line)
+	u.call("c5", "git show")
+	u.awaitRecorded(node.Client(), 2)
+}
+
+func TestRevokedLaptopJoinsAgain(t *testing.T) {
+	t.Parallel()
+	team := Bootstrap(t, Options{Voters: 1})
+	node, u := team.Voters[0], newUser(t)
+	line := laptopLine(team, node, "ada")
+	u.must("up", "--yes", "--team", line)
+	u.call("c1", "git status")
+	u.awaitRecorded(node.Client(), 1)
+
+	// A bad line changes nothing, not even on a new machine.
 	other := newUser(t)
-	other.up()
-	other.must("join", node.Ready.Address)
-	other.event("PostToolUse", "c1", "go build ./...") // it began before joining
-	if s := other.status(); s.Unsent == 0 {
-		t.Errorf("before the laptop is registered its status is %+v, want records that wait", s)
+	before := other.files()
+	for want, bad := range map[string]string{
+		"used already":                line,
+		invitation.ErrDamaged.Error(): line[:len(line)-9],
+		"BIZRA_INVITATION":            lineIn(operateAt(team, node, "invite", "agent")),
+	} {
+		if _, said, code := other.run("up", "--yes", "--team", bad); code == 0 || !strings.Contains(said, want) {
+			t.Errorf("bizra up --team with a bad line: exit %d and %q, want a failure with %q", code, said, want)
+		}
+		other.sameFiles("after a bad line", before)
+		if _, err := os.Stat(filepath.Join(other.home, ".bizra")); err == nil {
+			t.Errorf("after the failure with %q, there is a folder ~/.bizra", want)
+		}
 	}
-	other.must("join", "--leave")
-	other.awaitRecorded(other.client(), 1)
 
-	// Both users have the same name on the same machine, so the second one needs another.
-	if _, stderr, code := other.run(operate(other.must("join", node.Ready.Address))...); code != 3 || !strings.Contains(stderr, "run `bizra join --name NAME`") {
-		t.Errorf("registering a second laptop with the same name ends with %d and prints %s", code, stderr)
+	const revoked = "has revoked this machine"
+	operateAt(team, node, "access", "revoke", "ada")
+	u.event("PostToolUse", "c2", "go test ./...") // it began before the revocation
+	u.awaitHookAnswer(revoked)
+	if _, said, code := u.run("up", "--team", line); code != 1 || !strings.Contains(said, revoked) {
+		t.Errorf("bizra up --team with the old line: exit %d and %q, want 1 and %q", code, said, revoked)
 	}
-	other.event("PostToolUse", "c2", "go vet ./...")
-	other.must(operate(other.must("join", "--name", "other"))...)
-	other.awaitRecorded(node.Client(), 2)
 
-	// Revoking the machine stops all its agents.
-	other.must("agent", "revoke", "other", "--node", node.Ready.HTTP, "--operator-key", team.Operator)
-	other.event("PostToolUse", "c3", "go test ./...")
-	other.awaitHookAnswer("or has revoked it")
-
-	other.must("join", "--leave")
-	other.must(operate(other.must("join", node.Ready.Address, "--name", "third"))...)
-	other.awaitHookAnswer("{}")
+	u.must("up", "--team", laptopLine(team, node, "ada"))
+	u.awaitHookAnswer("{}")
+	u.awaitRecorded(node.Client(), 2)
 }
 
 // awaitHookAnswer asks about a harmless call, which never runs, until the hook's answer has a text.

@@ -51,8 +51,9 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "cmd/bizra-guard",
-		unlinked: servers + "fsm node/... storage/... go.opentelemetry.io/... github.com/modelcontextprotocol/...",
-		why:      "the SDKs' packages carry bizra-guard, and without a service it starts for each event",
+		unlinked: "github.com/hashicorp/raft/... github.com/cockroachdb/... go.etcd.io/... consensus/... node node/api " +
+			"storage/... go.opentelemetry.io/... github.com/modelcontextprotocol/...",
+		why: "the SDKs' packages carry bizra-guard, and without a service it starts for each event",
 	},
 	{
 		packages: "cmd/bizra-hook service/hook/relay",

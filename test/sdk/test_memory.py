@@ -5,7 +5,6 @@ import contextlib
 import json
 import os
 import re
-import shlex
 import subprocess
 import sys
 import time
@@ -105,11 +104,10 @@ def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]
         config = machine.home / ".bizra/hook.json"
         config.write_text(json.dumps(json.loads(config.read_text()) | {"record": "full"}))
         machine.run("sign-approval", "--run", "bizra", "hook", "sign")
-        printed = machine.run("sign-approval", "--run", "bizra", "join", node["address"], "--name", owner + "-laptop")
-        register = re.search(r"(?s)bizra agent register.*?\n\n", printed)
-        assert register, printed
-        words = shlex.split(re.sub(r"--owner \S+", "--owner " + owner, register[0].replace("\\\n", " ")))
-        subprocess.run([{"URL": node["http"], "FILE": str(operator)}.get(word, word) for word in words], check=True)
+        name, as_operator = owner + "-laptop", ["--node", node["http"], "--operator-key", str(operator)]
+        invite = ["bizra", "invite", "laptop", "--name", name, "--owner", owner, *as_operator]
+        machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split())
+        subprocess.run(["bizra", "access", "accept", name + ".approver", "--yes", *as_operator], check=True)
         yield machine
         machine.run("bizra", "down")
         assert "bizra" not in json.loads((machine.home / ".claude.json").read_text()).get("mcpServers", {})

@@ -245,3 +245,14 @@ assert worker.exitcode == 0
 """)
     assert results() == [("look", "done")] * 3
     assert len({r["session"] for r in recorded()}) == 2
+
+
+def test_tools_do_not_inherit_the_invitation():
+    python("""
+import os, subprocess, bizra
+os.environ["BIZRA_INVITATION"] = "bz1secret"
+look = bizra.tool("reads", name="look")(lambda: subprocess.check_output(["printenv", "BIZRA_INVITATION"], text=True))
+for _ in range(2):  # a later guard gets the line too
+    bizra.configure(command=["sh", "-c", 'test "$BIZRA_INVITATION" = bz1secret && exec bizra guard'])
+    assert look().strip() == "withheld-c8370b2233a529c9"
+""")

@@ -1,5 +1,6 @@
 // The child process that judges and records calls; see docs/reference/guard-protocol.md.
 import { spawn, type ChildProcessByStdio } from "node:child_process";
+import { createHash } from "node:crypto";
 import { existsSync, writeSync } from "node:fs";
 import type { Socket } from "node:net";
 import { delimiter, isAbsolute, join } from "node:path";
@@ -26,6 +27,24 @@ function findProgram(given?: string): string[] {
   return found ? [found] : ["bizra", "guard"];
 }
 
+/** Returns what other programs get in place of an invitation. A guard among them finds this agent by it. */
+export function withheld(variables: Record<string, string | undefined>): { BIZRA_INVITATION: string } | undefined {
+  const line = variables.BIZRA_INVITATION?.trim();
+  if (!line?.startsWith("bz1")) return undefined;
+  return { BIZRA_INVITATION: "withheld-" + createHash("sha256").update(line).digest("hex").slice(0, 16) };
+}
+
+let secret = {}; // the invitation, which only the guard gets
+
+function guardVariables(): NodeJS.ProcessEnv {
+  const replacement = withheld(process.env);
+  if (replacement) {
+    secret = { BIZRA_INVITATION: process.env.BIZRA_INVITATION };
+    Object.assign(process.env, replacement);
+  }
+  return { ...process.env, ...secret };
+}
+
 /** One run of the guard's program. It keeps Node alive only while an answer is due or while it closes. */
 export class Child {
   /** False once the child takes no more requests. */
@@ -42,7 +61,7 @@ export class Child {
     const [command, ...args] = findProgram(program);
     this.#timeout = timeout;
     // It is detached so that it outlives Ctrl-C. It ends with its input.
-    const child = (this.#process = spawn(command, args, { stdio: ["pipe", "pipe", "inherit"], detached: true }));
+    const child = (this.#process = spawn(command, args, { stdio: ["pipe", "pipe", "inherit"], detached: true, env: guardVariables() }));
     this.#ended = new Promise((resolve) => child.on("close", resolve));
     child.on("error", (error) => this.#fail(`did not start (${error.message}). Install bizra, or set BIZRA_GUARD to the path of bizra-guard`));
     child.on("close", (code, signal) => this.#fail(`ended (${signal ?? `exit code ${code}`}). See standard error, then repeat the call`));

@@ -4,6 +4,7 @@ import { homedir } from "node:os";
 import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
+import { withheld } from "./child.js";
 import { encode } from "./encode.js";
 import { ApprovalRequired, Denied, begin, end, reject, type Call, type Declaration } from "./guard.js";
 
@@ -96,5 +97,8 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     process.emitWarning(settingsLeftOut);
     options = { ...options, settingSources: ["project", "local"] };
   }
+  // The CLI starts before the guard does, and its shell would inherit the invitation.
+  const env = options.env ?? process.env;
+  if (withheld(env)) options = { ...options, env: { ...env, ...withheld(env) } };
   return { ...options, hooks, ...(canUseTool && { canUseTool: judgeChanges }) };
 }

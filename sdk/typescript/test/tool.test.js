@@ -121,3 +121,12 @@ test("the first example of the README works", async () => {
   await sign(first.match(/^refunded 40 .*\n.*bizra approve (\w+)\n$/)[1]);
   assert.match((await run(process.execPath, ["refund.mjs"])).stdout, /^refunded 40 .*\nrefunded 900 /);
 });
+
+test("only the guard gets the invitation", async (t) => {
+  await close();
+  writeFileSync("guard", '#!/bin/sh\ntest "$BIZRA_INVITATION" = bz1secret && exec bizra guard\n', { mode: 0o755 });
+  process.env.BIZRA_INVITATION = "bz1secret";
+  configure({ program: "./guard", timeout: 30_000 });
+  t.after(() => (configure({ program: "" }), close()));
+  assert.equal(await tool(() => process.env.BIZRA_INVITATION, { name: "getVariable" })(), "withheld-c8370b2233a529c9");
+});

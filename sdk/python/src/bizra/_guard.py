@@ -2,6 +2,7 @@
 
 import atexit
 import contextlib
+import hashlib
 import itertools
 import json
 import os
@@ -9,20 +10,31 @@ import selectors
 import shutil
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent import futures
 from concurrent.futures import Future
 from typing import IO, Any, cast
 
 Message = dict[str, Any]
 
+INVITATION = "BIZRA_INVITATION"
+
+
+def withheld(variables: Mapping[str, str]) -> dict[str, str]:
+    """Returns what other programs get in place of an invitation. A guard among them finds this agent by it."""
+    line = variables.get(INVITATION, "").strip()
+    if not line.startswith("bz1"):
+        return {}
+    return {INVITATION: "withheld-" + hashlib.sha256(os.fsencode(line)).hexdigest()[:16]}
+
 
 class Child:
     """One run of the program. No method but `close` waits for it, so an event loop may call them."""
 
-    def __init__(self, command: Sequence[str], timeout: float) -> None:
+    def __init__(self, command: Sequence[str], timeout: float, env: Mapping[str, str]) -> None:
         # In a session of its own, the child survives Ctrl-C and can submit the last records.
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, start_new_session=True)
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(command, stdin=pipe, stdout=pipe, bufsize=0, env=env, start_new_session=True)
         self.input, self.timeout = cast(IO[bytes], self.process.stdin), timeout
         os.set_blocking(self.input.fileno(), False)
         self.lock = threading.RLock()  # the garbage collector may finish a generator's call while the lock is held
@@ -107,6 +119,7 @@ class Guard:
     def __init__(self) -> None:
         self.agent, self.timeout = "python", 30.0
         self.command: Sequence[str] = ()
+        self.secret: dict[str, str] = {}  # the invitation, which only the guard gets
         self.running: Child | None = None
         self.reset()
 
@@ -118,7 +131,10 @@ class Guard:
     def child(self) -> Child:
         with self.lock:
             if not self.running or self.running.fault:
-                self.running = Child(self.command or find_program(), self.timeout)
+                if replacement := withheld(os.environ):
+                    self.secret = {INVITATION: os.environ[INVITATION]}
+                    os.environ.update(replacement)
+                self.running = Child(self.command or find_program(), self.timeout, os.environ | self.secret)
             return self.running
 
     def ask(self, request: Message) -> Message:

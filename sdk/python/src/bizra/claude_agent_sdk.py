@@ -10,6 +10,7 @@ from typing import Any
 from claude_agent_sdk import ClaudeAgentOptions, HookMatcher, PermissionResultAllow, PermissionResultDeny, ToolPermissionContext
 
 from ._call import ApprovalRequired, Call, Declarations, Denied, tell
+from ._guard import withheld
 from ._tool import by_name
 
 PAUSE_SECONDS_MAX = 24 * 3600  # the guard then drops a waiting call
@@ -30,6 +31,8 @@ def govern(options: ClaudeAgentOptions, declarations: Declarations | None = None
     if options.setting_sources is None and _has_installed_hook(options):
         warnings.warn(_SETTINGS_LEFT_OUT, stacklevel=2)
         options = dataclasses.replace(options, setting_sources=["project", "local"])
+    # The CLI starts before the guard does, and its shell would inherit the invitation.
+    options = dataclasses.replace(options, env=options.env | withheld(os.environ | options.env))
     return dataclasses.replace(options, hooks=hooks, can_use_tool=integration.can_use_tool if options.can_use_tool else None)
 
 

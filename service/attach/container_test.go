@@ -1,0 +1,208 @@
+package attach
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/invited"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// team is a region without open registration, as its operator sees it.
+type team struct {
+	t        *testing.T
+	node     *nodetest.Node
+	operator *operate.Operator
+}
+
+// startTeam starts a region. The test then runs in a container without a volume.
+func startTeam(t *testing.T) *team {
+	t.Helper()
+	check.E2E(t)
+
+	closed := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false }
+	node, err := nodetest.Start(t.Context(), closed)
+	must(t, err)
+	t.Cleanup(func() { must(t, node.Stop()) })
+	region, err := client.New(client.Config{URLs: []string{node.URL}})
+	must(t, err)
+	t.Cleanup(region.Close)
+
+	inContainer(t)
+	t.Setenv(envOutbox, "")
+	t.Setenv("TMPDIR", t.TempDir())
+	return &team{t: t, node: node, operator: &operate.Operator{Client: region, Key: node.Operator}}
+}
+
+// invite returns a reusable line with one place.
+func (tm *team) invite(name string) string {
+	tm.t.Helper()
+	line, err := tm.node.Invite(tm.t.Context(), grant.Invite{Name: name, Role: grant.Agent, Reusable: true, Max: 1})
+	must(tm.t, err)
+	return line.String()
+}
+
+func (tm *team) wantState(when, name string, want grant.State) {
+	tm.t.Helper()
+	got, err := tm.operator.Client.Grant(tm.t.Context(), name)
+	if err != nil || got.State != string(want) {
+		tm.t.Fatalf("%s, the access of %s is %+v (%v), want %s", when, name, got, err, want)
+	}
+}
+
+func (tm *team) awaitCalls(agentID string, want int) {
+	tm.t.Helper()
+	check.Eventually(tm.t, check.Patience, fmt.Sprintf("the ledger has %d calls of %s", want, agentID), func() bool {
+		query := client.ActivityQuery{Agent: agentID, Decision: client.CallAllowed}
+		list, err := tm.operator.Client.Calls("").List(tm.t.Context(), query)
+		return err == nil && len(list.Calls) == want
+	})
+}
+
+// callOffline runs a process with one call while the region is down.
+func (tm *team) callOffline(line string) {
+	tm.t.Helper()
+	must(tm.t, tm.node.Down())
+
+	offline := openWith(tm.t, line)
+	run(tm.t, offline, "offline")
+	if err := offline.Close(tm.t.Context()); err == nil {
+		tm.t.Fatal("Close without a region returns nil, want that records wait")
+	}
+	must(tm.t, tm.node.Up(tm.t.Context()))
+}
+
+func openWith(t *testing.T, variable string) *Governor {
+	t.Helper()
+	t.Setenv(invitation.Env, variable)
+	return Open(t.Context(), t.Output())
+}
+
+// run makes a call that must be allowed.
+func run(t *testing.T, g *Governor, id string) {
+	t.Helper()
+	call := &govern.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
+	if decision := g.Before(t.Context(), call); decision.Verdict != effect.Allow {
+		t.Fatalf("the call %s: %+v, want allow", id, decision)
+	}
+	must(t, g.After(t.Context(), call, govern.Result{}))
+}
+
+func TestProcessesOfAContainerShareOneLease(t *testing.T) {
+	const workers = 12
+	region := startTeam(t)
+	line := region.invite("pods")
+
+	var all []*Governor
+	for range workers {
+		all = append(all, openWith(t, line))
+	}
+	for i, worker := range all {
+		run(t, worker, fmt.Sprint("worker", i))
+	}
+
+	inherited := os.Getenv(invitation.Env)
+	if invitation.Is(inherited) {
+		t.Fatal("a child process would inherit the line")
+	}
+	child := openWith(t, inherited)
+	run(t, child, "child")
+
+	for _, worker := range all {
+		must(t, worker.Close(t.Context()))
+	}
+	region.wantState("while one process runs", child.agent.ID, grant.Active)
+
+	must(t, child.Close(t.Context()))
+	region.wantState("after the last process", child.agent.ID, grant.Lapsed)
+	region.awaitCalls(child.agent.ID, workers+1)
+
+	for _, path := range append(child.home.Glob("*"), child.home.Glob("*", "*")...) {
+		if text, _ := os.ReadFile(path); bytes.Contains(text, []byte(line)) {
+			t.Errorf("%s has the line", path)
+		}
+	}
+}
+
+func TestAContainerRejoinsAndSendsItsOutbox(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+	first := openWith(t, line)
+	run(t, first, "first")
+	must(t, first.Close(t.Context()))
+
+	region.callOffline(line)
+	region.wantState("while records wait", first.agent.ID, grant.Lapsed)
+
+	must(t, openWith(t, line).Close(t.Context()))
+	region.awaitCalls(first.agent.ID, 2)
+}
+
+func TestAContainerWaitsForAFreePlace(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+
+	program, err := invited.Join(t.Context(), line)
+	must(t, err)
+	open := operate.Action{Name: action.SessionOpen, Data: map[string]any{"session": "of-a-go-program"}}
+	_, err = open.Submit(t.Context(), program.Client, program.Sender())
+	must(t, err)
+
+	late := openWith(t, line)
+	if got := late.Before(t.Context(), read("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "All places") {
+		t.Errorf("without a free place: %+v, want a denial that says so", got)
+	}
+
+	must(t, program.Close())
+	run(t, late, "later")
+	must(t, late.Close(t.Context()))
+}
+
+func TestARevokedContainerNeedsANewLine(t *testing.T) {
+	region := startTeam(t)
+	t.Setenv(envOutbox, t.TempDir())
+	line := region.invite("pods")
+	first := openWith(t, line)
+	run(t, first, "first")
+	must(t, first.Close(t.Context()))
+	region.callOffline(line)
+
+	pods, err := region.operator.Client.Grant(t.Context(), "pods")
+	must(t, err)
+	_, err = region.operator.Revoke(t.Context(), *pods)
+	must(t, err)
+	if err := openWith(t, line).Close(t.Context()); err == nil || !strings.Contains(err.Error(), "revoked") {
+		t.Errorf("sending the outbox after the revocation: %v, want that it is refused", err)
+	}
+
+	revoked := openWith(t, line)
+	if got := revoked.Before(t.Context(), read("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "revoked") {
+		t.Errorf("after the revocation: %+v, want a denial that says so", got)
+	}
+	_ = revoked.Close(t.Context()) // its records wait
+
+	next := openWith(t, region.invite("next"))
+	run(t, next, "next")
+	must(t, next.Close(t.Context()))
+	region.awaitCalls(next.agent.ID, 2)
+}
+
+func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
+	t.Setenv(invitation.Env, "bz1secret\n")
+	takeInvitation()
+	if got, want := os.Getenv(invitation.Env), "withheld-c8370b2233a529c9"; got != want {
+		t.Errorf("child processes get %q, want %q", got, want)
+	}
+}
