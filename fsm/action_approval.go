@@ -176,7 +176,7 @@ func (r approvalReader) authorized(p *approval, agentID string) (bool, error) {
 		return false, err
 	}
 
-	// An approval ends with a revoked or orphaned approver. It has an end of its own, so the clock does not matter here.
+	// An approval ends with a revoked or orphaned approver. It has an end of its own, so no clock matters here.
 	if signer.agent.PublicKey != p.ApproverKey || !signer.agent.ActiveAt(endedMillis) {
 		return false, nil
 	}

@@ -29,7 +29,8 @@ func (r grantReader) signer(env *pci.Envelope, senders action.Senders) (*grant.G
 	case senders == action.Holders && g.Kind != grant.KindKey:
 		return nil, refuse(pci.RejectRoleViolation, grant.ReasonUnknown)
 	case env.Sender.AgentID != grant.SenderID(g.Key):
-		return nil, pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id of this key must be %s", grant.SenderID(g.Key))
+		return nil, pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id of this key must be %s",
+			grant.SenderID(g.Key))
 	}
 	return g, nil
 }

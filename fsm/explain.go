@@ -29,7 +29,7 @@ func (r *Receipt) explain() string {
 		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + sentence(r.Reason)
 	case r.Reason == reasonBreaker && r.Agent != nil:
 		return explainBreaker(r.Agent, r.AgentID)
-	case (r.Reason == reasonQuota || r.Reason == ReasonSharedQuota || r.Reason == reasonInvitationQuota) && r.Agent != nil:
+	case isQuotaReason(r.Reason) && r.Agent != nil:
 		return explainQuota(r.Agent, r.AgentID, r.Reason)
 	case fromRules(r.Reason):
 		return explainRules(r.Ruling, r.Reason, r.RuleMessage)

@@ -154,6 +154,10 @@ func (u usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {
 	}
 }
 
+func isQuotaReason(reason string) bool {
+	return reason == reasonQuota || reason == ReasonSharedQuota || reason == reasonInvitationQuota
+}
+
 // explainQuota says which quota is exhausted and when it is renewed.
 func explainQuota(s *outcome.AgentStatus, agent, reason string) string {
 	if reason == ReasonSharedQuota {

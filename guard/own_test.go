@@ -37,7 +37,7 @@ func TestBizra(t *testing.T) {
 			"script -qc 'bizra up --approver' /dev/null",
 			"bizra hook mode observe", "bizra hook export https://a.example", "bizra hook --json mode observe",
 			"bizra --json hook mode observe", "bizra hook uninstall claude-code --yes",
-			"bizra models token a", "eval \"$(bizra models --json token a)\"", "bizra models token revoke 3fa1c07e",
+			"bizra token create --role models --name a", "eval \"$(bizra token --json create --role models --name a)\"", "bizra access revoke 3fa1c07e",
 			"bizra log show 1 --texts", "bizra log show 1 --match a.txt", "bizra ledger erase --agent a",
 			"bizra invite voter --yes", "bizra access accept a", "bizra federation child remove a",
 			"bizra models add", "bizra models share a",

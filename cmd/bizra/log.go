@@ -369,7 +369,7 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	for i := range calls {
 		c := &calls[i]
 		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
-			cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
+			cmp.Or(c.Command, c.Tool), mainEffect(c), callOutcome(c), c.Rule)
 	}
 
 	if first {
@@ -433,8 +433,8 @@ func mainEffect(c *client.Call) string {
 	return describe.Does(*c.Main)
 }
 
-// outcome returns the decision about a call, and what else stopped it.
-func outcome(c *client.Call) string {
+// callOutcome returns the decision about a call, and what else stopped it.
+func callOutcome(c *client.Call) string {
 	text := describe.DecisionOf(c)
 	switch c.Result {
 	case store.ResultFailed, store.ResultRefused:

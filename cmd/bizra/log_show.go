@@ -242,7 +242,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)
-	line("decision", "%s", outcome(s.Call))
+	line("decision", "%s", callOutcome(s.Call))
 	line("rule", "%s", s.Rule)
 	line("matched", "%s", s.Part)
 	line("message", "%s", s.Message)

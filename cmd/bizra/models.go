@@ -14,7 +14,6 @@ is anybody else. docs/guides/models.md is the guide.`,
 		newModelsListCommand(), newModelsAddCommand(), newModelsWhyCommand())
 
 	cmd.AddCommand(
-		newModelsTokenCommand(),
 		newModelsShareCommand(),
 		newModelsAuditCommand(),
 		newModelsCalibrateCommand(),

@@ -226,7 +226,9 @@ func addCommandGroups(root *cobra.Command) {
 	add("regions", "Operate regions and federations:",
 		newInviteCommand(),
 		newFederationCommand(),
+		newAccessCommand(),
 		newAgentCommand(),
+		newTokenCommand(),
 		newRegionCommand(),
 	)
 }

@@ -42,46 +42,46 @@ func listGrants(v view, a args) (wire.Grants, error) {
 }
 
 func oneGrant(v view, a args) (wire.Grant, error) {
-	g, err := v.Grant(a[idParam])
+	record, err := v.Grant(a[idParam])
 	if err != nil {
 		return wire.Grant{}, err
 	}
-	return v.showGrant(g)
+	return v.showGrant(record)
 }
 
-func (v view) showGrant(g *grant.Grant) (shown wire.Grant, err error) {
+func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 	now := time.Now().UnixMilli()
 	shown = wire.Grant{
-		Name:       g.Name,
-		Kind:       string(g.Kind),
-		Role:       string(g.Role),
-		State:      string(g.StateAt(now)),
-		Key:        g.Key.String(),
-		Owner:      g.Owner,
-		Operator:   g.Operator.String(),
-		Invitation: g.Invitation,
-		Created:    optionalTime(g.CreatedMillis),
-		Expires:    optionalTime(g.ExpiresMillis),
-		Revoked:    optionalTime(g.RevokedMillis),
-		Reusable:   g.Reusable,
-		Uses:       g.Uses,
-		Max:        g.Max,
-		Leased:     g.Leased,
-		Accepted:   g.Accepted,
-		Label:      g.Label,
+		Name:       record.Name,
+		Kind:       string(record.Kind),
+		Role:       string(record.Role),
+		State:      string(record.StateAt(now)),
+		Key:        record.Key.String(),
+		Owner:      record.Owner,
+		Operator:   record.Operator.String(),
+		Invitation: record.Invitation,
+		Created:    optionalTime(record.CreatedMillis),
+		Expires:    optionalTime(record.ExpiresMillis),
+		Revoked:    optionalTime(record.RevokedMillis),
+		Reusable:   record.Reusable,
+		Uses:       record.Uses,
+		Max:        record.Max,
+		Leased:     record.Leased,
+		Accepted:   record.Accepted,
+		Label:      record.Label,
 		Keys:       map[string]string{},
-		Addresses:  g.Addresses,
-		Agents:     g.Agents,
+		Addresses:  record.Addresses,
+		Agents:     record.Agents,
 	}
 
-	for purpose, key := range g.Keys {
+	for purpose, key := range record.Keys {
 		shown.Keys[string(purpose)] = key.String()
 	}
-	if g.Invitation != "" {
-		shown.Via = g.Via.String()
+	if record.Invitation != "" {
+		shown.Via = record.Via.String()
 	}
-	if g.Reusable {
-		shown.Uses, err = v.PlacesTaken(g.Key, now)
+	if record.Reusable {
+		shown.Uses, err = v.PlacesTaken(record.Key, now)
 	}
 	return shown, err
 }

@@ -284,7 +284,8 @@ func (g *gateway) outgoing(
 	switch {
 	case t.Backend.Key == models.Passthrough && t.Backend.Name != ex.token.Passthrough:
 		return nil, nil, fmt.Errorf("it needs the client's own credentials: "+
-			"make a token with `bizra models token %s --passthrough %s`", ex.token.Agent, t.Backend.Name)
+			"make a token with `bizra token create --role models --name %s --passthrough %s`",
+			ex.token.Agent, t.Backend.Name)
 	case t.Backend.Key == models.Passthrough:
 		out.Header = only(ex.r.Header, "User-Agent", "Authorization", "Api-Key", "Anthropic-", "Openai-", "Chatgpt-",
 			"Originator", "Session", "Version", "X-")

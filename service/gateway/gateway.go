@@ -154,7 +154,8 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	if ex.token == nil {
 		ex.refuse(http.StatusUnauthorized, "the token is missing or revoked: "+
-			"run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
+			"run `bizra token create --role models --name AGENT`, "+
+			"and send its token as the API key or in the header %s", HeaderToken)
 		return
 	}
 

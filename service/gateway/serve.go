@@ -144,7 +144,8 @@ func Check(ctx context.Context, dir userdir.Dir, address string) error {
 
 func awaitState(ctx context.Context, dir userdir.Dir, address string, service func() int) error {
 	if len(Tokens(string(dir))) == 0 {
-		return errors.New("the gateway is closed until a client has a token: run `bizra models token AGENT`")
+		return errors.New("the gateway is closed until a client has a token: " +
+			"run `bizra token create --role models --name AGENT`")
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)

@@ -52,7 +52,7 @@ func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
 		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
 	}
 	if len(Tokens(g.Dir)) >= tokensMax {
-		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra models token revoke`",
+		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",
 			tokensMax)
 	}
 
@@ -101,5 +101,5 @@ func RevokeToken(home, id string) error {
 			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))
 		}
 	}
-	return fmt.Errorf("no token has the id %q: `bizra models token list` shows them", id)
+	return fmt.Errorf("no token has the id %q: `bizra access list --role models` shows them", id)
 }

@@ -51,7 +51,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	u.writeBackends("port: " + port + "\n" + printed)
 	_ = l.Close()
 	var gateway struct{ Token, URL string }
-	if err := json.Unmarshal([]byte(u.must("models", "token", "planner", "--json")), &gateway); err != nil {
+	if err := json.Unmarshal([]byte(u.must("token", "create", "--role", "models", "--name", "planner", "--json")), &gateway); err != nil {
 		u.t.Fatal(err)
 	}
 
@@ -76,11 +76,11 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 
 	u.up()
 	u.writeBackends("port: " + other.URL[strings.LastIndex(other.URL, ":")+1:])
-	if stdout, stderr, code := u.run("models", "token", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "uses the port") {
-		t.Errorf("bizra models token exits with %d, and prints %q and %q; want no variables that lead to that program",
+	if stdout, stderr, code := u.run("token", "create", "--role", "models", "--name", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "uses the port") {
+		t.Errorf("bizra token create exits with %d, and prints %q and %q; want no variables that lead to that program",
 			code, stdout, stderr)
 	}
-	if list := u.must("models", "token", "list"); strings.Contains(list, "planner") {
+	if list := u.must("token", "create", "--role", "models", "--name", "list"); strings.Contains(list, "planner") {
 		t.Errorf("the token stays:\n%s", list)
 	}
 }

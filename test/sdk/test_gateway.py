@@ -47,7 +47,7 @@ def gateway() -> Iterator[str]:
 def variables(gateway: str, agent: str, folder: Path) -> dict[str, str]:
     """Returns the variables that lead the clients of a new agent to the gateway."""
     (folder / ".env").write_text(SECRET)
-    token = json.loads(bizra("models", "token", agent, "--folder", folder, "--json"))["token"]
+    token = json.loads(bizra("token", "create", "--role", "models", "--name", agent, "--folder", folder, "--json"))["token"]
     return {
         "OPENAI_BASE_URL": gateway + "/v1",
         "OPENAI_API_KEY": token,

@@ -2,8 +2,11 @@ package operate
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
@@ -82,4 +85,20 @@ func refsOf(grants []wire.Grant) ([]grant.Ref, error) {
 		refs[i] = grant.Ref{Name: grants[i].Name, Key: key}
 	}
 	return refs, nil
+}
+
+// NewToken returns a bearer token of 256 random bits, and the item with which [Operator.Grant] records its hash. If
+// valid is 0, it counts until it is revoked.
+func (o *Operator) NewToken(name string, role grant.Role, valid time.Duration) (token string, item grant.Item) {
+	var secret [32]byte
+	_, _ = rand.Read(secret[:]) // never fails
+	token = "bizra_" + hex.EncodeToString(secret[:])
+
+	item = grant.Item{
+		Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token), ValidMillis: valid.Milliseconds(),
+	}
+	if role == grant.Operator {
+		item.Operator = o.Key.Public() // it ends with this operator, even if another one submits it
+	}
+	return token, item
 }

@@ -222,7 +222,7 @@ func (s *service) addBackend(ctx context.Context, port, backend string) (string,
 		return "", err
 	}
 	var created struct{ Token string }
-	err := s.ask(ctx, &created, "models", "token", "bench", "--folder", "project")
+	err := s.ask(ctx, &created, "token", "create", "--role", "models", "--name", "bench", "--folder", "project")
 	return created.Token, err
 }
 

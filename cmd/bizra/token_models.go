@@ -1,0 +1,120 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/service/gateway"
+	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/userdir"
+)
+
+// roleModels is the role of the tokens of this machine's gateway. They are files, not grants of a ledger.
+const roleModels = "models"
+
+type modelsTokenOptions struct {
+	folder      string
+	passthrough string
+}
+
+func listGatewayTokens(cmd *cobra.Command) error {
+	dir, err := userdir.Find()
+	if err != nil {
+		return err
+	}
+
+	tokens := gateway.Tokens(string(dir))
+	return show(cmd, tokens, func(w io.Writer) {
+		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tPASSTHROUGH")
+		for _, t := range tokens {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
+				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.Passthrough)
+		}
+	})
+}
+
+func isGatewayToken(id string) bool {
+	dir, err := userdir.Find()
+	return err == nil && slices.ContainsFunc(gateway.Tokens(string(dir)), func(t *gateway.Token) bool {
+		return t.ID == id
+	})
+}
+
+func revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
+	dir, err := userdir.FindToChange()
+	if err != nil {
+		return err
+	}
+
+	for _, id := range ids {
+		if !isGatewayToken(id) {
+			return usagef("%q is not a token of the gateway, like the others: revoke it with a command of its own", id)
+		}
+	}
+
+	for _, id := range ids {
+		if err := gateway.RevokeToken(string(dir), id); err != nil {
+			return err
+		}
+	}
+	return showf(cmd, map[string][]string{"revoked": ids}, "revoked %s\n", strings.Join(ids, ", "))
+}
+
+func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
+	dir, err := userdir.FindToChange()
+	if err != nil {
+		return err
+	}
+
+	gov, err := userdir.OpenGovernor()
+	if err != nil {
+		return err
+	}
+
+	config, err := gov.Models()
+	if err != nil {
+		return err
+	}
+
+	t := &gateway.Token{Agent: agent, Folder: opts.folder, Passthrough: opts.passthrough}
+	if t.Passthrough != "" && config.Backends[t.Passthrough].Key != models.Passthrough {
+		return usagef("--passthrough %q: name a backend that has `key: passthrough` in models.yaml", t.Passthrough)
+	}
+
+	secret, err := gateway.AddToken(gov, t)
+	if err != nil {
+		return err
+	}
+
+	err = gateway.Check(cmd.Context(), dir, config.Address())
+	if errors.Is(err, gateway.ErrPortTaken) {
+		// The agent would send its token to whichever program has the port.
+		revokeErr := gateway.RevokeToken(gov.Dir, t.ID)
+		return errors.Join(err, revokeErr)
+	}
+	if err != nil {
+		note(cmd, "%v", err)
+	}
+
+	note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Folder)
+	url := "http://" + config.Address()
+	keys := "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
+	if t.Passthrough != "" {
+		keys = "BIZRA_MODELS_TOKEN=%[2]s ANTHROPIC_CUSTOM_HEADERS='" + gateway.HeaderToken + ": %[2]s'"
+	}
+	if asJSON(cmd) {
+		return show(cmd, map[string]string{"id": t.ID, "token": secret, "url": url}, nil)
+	}
+
+	// These lines are for a shell, and show would fold them.
+	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+		"export OPENAI_BASE_URL=%[1]s/v1 ANTHROPIC_BASE_URL=%[1]s\nexport "+keys+"\n",
+		url, secret)
+	return err
+}
