@@ -36,7 +36,7 @@ func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 func TestOptionVocabulary(t *testing.T) {
 	synonyms := map[string]string{
 		"out":        "output",
-		"limit":      "count last max",
+		"limit":      "count last",
 		"timeout":    "wait-timeout within deadline",
 		"every":      "interval",
 		"yes":        "force",

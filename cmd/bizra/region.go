@@ -64,7 +64,7 @@ Stop the node first. The command gets missing entries from other nodes of the re
 region would continue, and asks you. Entries that were only on the lost disks are gone. They may include acknowledged
 proofs. Repeat the revocations, erasures and changes of the federation document that were among them.
 
-Start the node afterward, and add voters ("bizra region promote").
+Start the node afterward, and add voters ("bizra invite voter").
 
 The region needs new keys, because nobody knows what the lost voters signed. If the federation has no other region, it
 gets them at once. Otherwise the region accepts proofs, but signs nothing until the other regions readmit it: see
@@ -290,7 +290,7 @@ func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir strin
 
 	return showf(cmd, report,
 		"region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --data-dir %s\n"+
-			"Then add voters:   bizra region promote --help\n%s",
+			"Then add voters:   bizra invite voter --uses 2\n%s",
 		report.Region, as, report.Entries, report.Survivor, format.Shell(dir), keys)
 }
 

@@ -196,6 +196,7 @@ func addCommandGroups(root *cobra.Command) {
 		newLoginCommand(),
 		newStatusCommand(),
 		newDoctorCommand(),
+		newUICommand(),
 	)
 	add("records", "Submit and check proofs:",
 		newKeygenCommand(),
@@ -211,7 +212,6 @@ func addCommandGroups(root *cobra.Command) {
 		newUpCommand(),
 		newDownCommand(),
 		newLogCommand(),
-		newUICommand(),
 		newApproveCommand(),
 		newCheckCommand(),
 		newReplayCommand(),

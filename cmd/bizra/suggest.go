@@ -19,7 +19,7 @@ func guesses() map[string]string {
 	return map[string]string{
 		"sim|simulate|simulator|simulation": "the simulator is a program of its own: `bizra-sim --nodes 10000`",
 		"deny|reject|refuse":                "`bizra approve ID --deny` denies a call that waits",
-		"allow|accept|grant":                "`bizra approve ID` allows a call that waits",
+		"allow|grant":                       "`bizra approve ID` allows a call that waits",
 		"pending|waiting":                   "`bizra approve` lists the calls that wait",
 		"start|init|setup|install|run|serve": "`bizra up` guards your agents, `bizra dev` starts a cluster to try, " +
 			"and `bizra node` runs one node",
@@ -39,6 +39,7 @@ func guesses() map[string]string {
 		"send|prove|proof":                      "`bizra submit` signs and submits proofs",
 		"key|keys":                              "`bizra keygen` creates a key",
 		"federation join":                       "`bizra node --join` joins a federation as a member",
+		"agent invite|region invite":            "`bizra invite ROLE` invites agents, laptops, nodes and people",
 		"agent add":                             "`bizra agent register` adds an agent",
 		"agent remove|agent delete":             "`bizra agent revoke` removes an agent",
 		"region list|region status|region show": "`bizra status` lists the voters and the regions",
@@ -61,6 +62,8 @@ func renamed() map[string]string {
 		"events":               "ledger watch",
 		"federation amend":     "federation propose",
 		"federation status":    "federation show",
+		"federation invite":    "invite member",
+		"federation extend":    "invite region",
 		"fsck":                 "ledger audit --data-dir DIR",
 		"hook open":            "log show ID --match FILE",
 		"hook status":          "status --verbose",
@@ -132,7 +135,7 @@ func commandsNamed(c *cobra.Command, name string) (paths []string) {
 
 // lookalikes returns, for each command that people confuse with another one, the sentence that names the other.
 func lookalikes() map[string]string {
-	return map[string]string{ //nolint:gosec // names of commands, not tokens
+	return map[string]string{
 		"node": "`bizra node --join MULTIADDR` runs a peer. " +
 			"To only send your agents' records to a region, use `bizra up --team LINE`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",

@@ -210,6 +210,9 @@ func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, li
 	expires := time.Now().Add(opts.valid)
 	remark(cmd, "Invitation %s is for %s, until %s. Keep the line secret.",
 		invite.Name, admits, expires.Format("2006-01-02 15:04 MST"))
+	if invite.Reusable {
+		remark(cmd, "No new pod or container can join after that time; --valid chooses a longer one.")
+	}
 	if p2p.OnLoopback(line.Addresses) {
 		remark(cmd, "Its addresses work only on the machine of the voters; --address names others.")
 	}
