@@ -219,7 +219,7 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
 	// If other machines can reach the federation, a new member needs an invitation.
 	if !daemon.StaysHere(cfg.HTTP) {
-		join = "bizra federation invite --operator-key " + file(bootstrap.DirOperators, "a.key")
+		join = "bizra invite member --operator-key " + file(bootstrap.DirOperators, "a.key")
 	}
 
 	agents := "Add --traffic for example agents."

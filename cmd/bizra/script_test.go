@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math"
 	"os"
 	"os/exec"
@@ -19,8 +20,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
@@ -69,6 +74,7 @@ func TestScripts(t *testing.T) {
 			"exits":      exits,
 			"eventually": eventually,
 			"startnode":  startNode,
+			"joinhome":   joinHome,
 			"stopnode":   stopNode,
 			"field":      field,
 			"sshagent":   sshAgent,
@@ -269,6 +275,23 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Fatalf("node %s is not ready after %v: %+v %v", args[1], nodeReadyTimeout, s, err)
 		}
 	}
+}
+
+// joinHome makes a home as `bizra node --join LINE` does, without starting the node. It stores the node's key in a
+// variable.
+func joinHome(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 3 {
+		ts.Fatalf("usage: joinhome HOME LINE VARIABLE")
+	}
+
+	line, err := invitation.Parse(args[1])
+	ts.Check(err)
+	cfg := join.Config{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	ts.Check(join.Run(context.Background(), ts.MkAbs(args[0]), cfg))
+
+	made, err := home.Open(ts.MkAbs(args[0]))
+	ts.Check(err)
+	ts.Setenv(args[2], federation.Key(made.NodeKey.Public()).String())
 }
 
 func stopNode(ts *testscript.TestScript, neg bool, args []string) {

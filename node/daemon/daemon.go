@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -24,6 +26,9 @@ import (
 
 // PortDefault is the port on which a node listens for other nodes, unless an option names another.
 const PortDefault = "4420"
+
+// fileInvitation is what the folder of --data-dir-from may have instead of a home.
+const fileInvitation = "invitation"
 
 const (
 	catchUpTimeout = 10 * time.Second
@@ -73,7 +78,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	d.level.Set(o.logLevel())
 	cfg.Version = program.Version
 	cfg.Log = program.NewLog(&d.level)
-	if o.homeFrom != "" {
+	if o.homeFrom != "" && cfg.Invitation == nil {
 		if err := home.Fill(cfg.Home, o.homeFrom); err != nil {
 			return nil, err
 		}
@@ -124,9 +129,13 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		given = []string{fromEnv}
 	}
 
+	if mounted := filepath.Join(o.homeFrom, fileInvitation); o.homeFrom != "" && isFile(mounted) {
+		given = append(slices.Clip(given), mounted)
+	}
+
 	for _, text := range given {
-		_, notAFile := os.Stat(text)
-		if notAFile != nil && !invitation.Is(text) {
+		// A line has none of these characters. If it has lost its beginning, no error about an address may repeat it.
+		if strings.ContainsAny(text, "/:.") && !invitation.Is(text) && !isFile(text) {
 			cfg.Join = append(cfg.Join, text)
 			continue
 		}
@@ -148,6 +157,11 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		line.Addresses = cfg.Join
 	}
 	return nil
+}
+
+func isFile(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
 }
 
 // enrollment returns the options with which a node asks to join.

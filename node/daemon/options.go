@@ -76,7 +76,8 @@ func NewOptions() *Options {
 		"be the first server of `FEDERATION/REGION`, or with --join of a further REGION; with data, it just resumes")
 	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default: a folder in ~/.bizra/nodes)")
 	flags.StringVar(&opts.homeFrom, "data-dir-from", "",
-		"folder to copy into the home if the home is empty, such as a mounted secret")
+		"folder to copy into the home if the home is empty, such as a mounted secret; "+
+			"if it has a file \"invitation\", the node joins with that")
 	flags.StringArrayVar(&opts.listen, "listen", nil,
 		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: "+
 			"port 4420 on all addresses, TCP and QUIC)")

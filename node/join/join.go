@@ -205,6 +205,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 
 	who := newIdentity(admission.Standing, admission.Region)
 	who.Invitation = a.invitation()
+	a.Log.Info("joined "+a.Line.Federation+"/"+a.Line.Region, "name", who.Name, "data_dir", a.home.Dir)
 
 	// A restored home keeps its document, and gets the later ones from the ledger.
 	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Document))

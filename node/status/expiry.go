@@ -62,7 +62,8 @@ func (rp *Reporter) expiries() (list []wire.Expiry) {
 
 // logExpiries warns once a day of what expires soon. Only the caller of [Reporter.LogWaiting] may call it.
 func (rp *Reporter) logExpiries(now time.Time) {
-	if now.Before(rp.expiryCheck) {
+	// A member reads the end of its access in the ledger, so it must have one first.
+	if now.Before(rp.expiryCheck) || rp.ledgerSize() == 0 {
 		return
 	}
 	rp.expiryCheck = now.Add(expiryCheckInterval)

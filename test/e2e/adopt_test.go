@@ -23,7 +23,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	home := filepath.Join(r.Dir, "reader")
-	r.MustBizra("federation", "invite", "--federation", r.Document, "--operator-key", r.Operator, "--out", home)
+	r.JoinHome(home, r.Voters[0], r.Operator)
 	member := r.Add(home)
 	member.Start("--join", r.Voters[0].Ready.Address)
 	member.AwaitReady()

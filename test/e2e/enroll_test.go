@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
+	nodejoin "github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -62,17 +66,16 @@ func (p *pasted) await(pattern string) (found string) {
 	return found
 }
 
-// member waits until a node that has joined is ready, at the URL that it suggests.
+// member waits until a node that has joined is ready, at the URL that it prints.
 func (p *pasted) member() (c *client.Client, s *client.Status) {
 	p.t.Helper()
-	c = Client(p.t, []string{p.await(`bizra status --node (http://127\.0\.0\.1:\d+)\n`)})
+	c = Client(p.t, []string{p.await(`listening \S+ \S+ (http://127\.0\.0\.1:\d+)\n`)})
 	Await(p.t, "wait for the new member", func(ctx context.Context) (err error) {
 		if s, err = c.Status(ctx); err == nil && (!s.Ready || s.Role != client.RoleMember) {
 			err = fmt.Errorf("it is a %s: %s", s.Role, s.Reason)
 		}
 		return err
 	})
-	p.await("digest " + s.Document.Digest)
 	return c, s
 }
 
@@ -83,6 +86,7 @@ func TestJoinDev(t *testing.T) {
 	join := []string{"node", "--join", dev.await(`(/ip4/127\.0\.0\.1/tcp/\d+/p2p/\w+)\s`)}
 	first := paste(t, dir, join...)
 	_, one := first.member()
+	first.await("digest " + one.Document.Digest)
 	_, two := paste(t, dir, join...).member()
 	if one.PeerID == two.PeerID || len(one.Addresses) != 1 || !strings.HasPrefix(one.Addresses[0], "/ip4/127.0.0.1/") {
 		t.Errorf("the same command twice made the nodes %v and %v", one.Addresses, two.Addresses)
@@ -101,21 +105,21 @@ func TestJoinDev(t *testing.T) {
 	}
 
 	// Open membership belongs to the nodes of `bizra dev`, not to their federation.
-	paste(t, dir, "node", "--join", two.Addresses[0]).await("only with a token")
+	paste(t, dir, "node", "--join", two.Addresses[0]).await("only with an invitation")
 }
 
-func TestJoinWithAToken(t *testing.T) {
+func TestJoinWithALine(t *testing.T) {
 	t.Parallel()
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}, Flags: []string{"--open-http=false"}})
 	dir, voter := t.TempDir(), r.Voters[0].Ready
-	line := strings.Fields(r.MustBizra("federation", "invite", "--operator-key", r.Operator, "--node", voter.HTTP))[1:]
+	secret := r.InviteMember(r.Voters[0], r.Operator, "--reusable", "--max", "1")
+	line := []string{"node", "--join", secret, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"}
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
 	for says, args := range map[string][]string{
-		"bizra federation invite":  {"node", "--join", voter.Address},
+		"bizra invite member":      {"node", "--join", voter.Address},
 		"does not end in /p2p/":    {"node", "--join", withoutID},
 		"check that the node runs": {"node", "--join", deadAddress(t)},
-		"match the pinned digest":  append(line[:len(line)-1:len(line)-1], strings.Repeat("0", 64)),
-		"needs the digest":         line[: len(line)-2 : len(line)-2],
+		"match the pinned digest":  {"node", "--join", voter.Address, "--pin", strings.Repeat("0", 64)},
 	} {
 		home := filepath.Join(dir, "refused")
 		_, errOut, code := r.Bizra(append(args, "--data-dir", home)...)
@@ -145,17 +149,44 @@ func TestJoinWithAToken(t *testing.T) {
 	agent.Client = c
 	mustAck(t, agent, workload.OpenStep(r.Name, "through-the-member"))
 	paste(t, dir, line...).await("a node already runs with this home")
-	paste(t, t.TempDir(), line...).await("used this token already")
+	paste(t, t.TempDir(), line...).await("All places")
 
+	// A member that stops frees its place.
 	node.stop()
+	next := paste(t, t.TempDir(), line...)
+	next.member()
+	next.stop()
+
 	r.Voters[0].Kill()
 	onVoter, err1 := filesWithWords(r.Voters[0].Home, text)
-	onMember, err2 := filesWithWords(dir, text, strings.TrimPrefix(line[4], "join-"))
+	onMember, err2 := filesWithWords(dir, text, secret)
 	if err := errors.Join(err1, err2); err != nil || len(onVoter) == 0 || len(onMember) > 0 {
-		t.Errorf("the text is in %v, and the member has it or the token in %v: %v", onVoter, onMember, err)
+		t.Errorf("the text is in %v, and the member has it or the line in %v: %v", onVoter, onMember, err)
 	}
 	r.Voters[0].Start()
 	if _, again := paste(t, dir, line...).member(); again.PeerID != s.PeerID || len(again.Voters) != 1 {
 		t.Errorf("node %s came back as %s, with the voters %+v", s.PeerID, again.PeerID, again.Voters)
+	}
+}
+
+// InviteMember returns a line that an operator has made at a voter.
+func (r *Region) InviteMember(at *Node, operator string, flags ...string) string {
+	r.t.Helper()
+	args := []string{"invite", "member", "--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, home.FileSocket)}
+	words := strings.Fields(r.MustBizra(append(args, flags...)...))
+	return words[len(words)-1]
+}
+
+// JoinHome makes the home of a member, which is named after its folder, without starting it.
+func (r *Region) JoinHome(dir string, at *Node, operator string) {
+	r.t.Helper()
+	line, err := invitation.Parse(r.InviteMember(at, operator, "--name", filepath.Base(dir)))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+
+	cfg := nodejoin.Config{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	if err := nodejoin.Run(r.t.Context(), dir, cfg); err != nil {
+		r.t.Fatal(err)
 	}
 }

@@ -67,7 +67,7 @@ func TestKeysInAToken(t *testing.T) {
 
 	// The keys cannot be sent to a new voter, so it waits until somebody copies the public key files.
 	home := filepath.Join(r.Dir, "a-4")
-	r.MustBizra("federation", "invite", "--federation", next, "--operator-key", ada, "--name", "a-4", "--out", home)
+	r.JoinHome(home, r.Leader(), ada)
 	fresh := r.Add(home)
 	fresh.Start("--join", r.Voters[0].Ready.Address)
 	fresh.AwaitReady()

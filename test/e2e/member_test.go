@@ -21,7 +21,7 @@ func TestMember(t *testing.T) {
 	mustAck(t, agent, workload.OpenStep(r.Name, "before"))
 
 	home := filepath.Join(r.Dir, "reader")
-	r.MustBizra("federation", "invite", "--federation", r.Document, "--operator-key", r.Operator, "--out", home)
+	r.JoinHome(home, r.Voters[0], r.Operator)
 	m := r.Add(home)
 	m.Start("--join", r.Voters[1].Ready.Address)
 	m.AwaitReady()

@@ -149,7 +149,7 @@ func TestPagesOfAFederation(t *testing.T) {
 			}
 		case "join":
 			home := filepath.Join(eu.Dir, name)
-			eu.MustBizra("federation", "invite", "--federation", eu.Document, "--operator-key", eu.Operator, "--out", home)
+			eu.JoinHome(home, eu.Leader(), eu.Operator)
 			eu.Add(home).Start("--join", eu.Voters[0].Ready.Address)
 		case "kill":
 			eu.Voters[slices.IndexFunc(eu.Voters, func(v *Node) bool { return v.Name == name })].Kill()

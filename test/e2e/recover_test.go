@@ -122,7 +122,7 @@ func (c recovery) done() {
 func join(t *testing.T, r *Region, to *Node, name string) *Node {
 	t.Helper()
 	home := filepath.Join(r.Dir, name)
-	r.MustBizra("federation", "invite", "--federation", filepath.Join(to.Home, "federation.json"), "--operator-key", r.Operator, "--name", name, "--out", home)
+	r.JoinHome(home, to, r.Operator)
 	n := r.Add(home)
 	n.Start("--join", to.Ready.Address)
 	n.AwaitReady()

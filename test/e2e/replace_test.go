@@ -104,7 +104,7 @@ func refusedToStart(t *testing.T, n *Node, why string) {
 func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 	t.Helper()
 	home := filepath.Join(r.Dir, name)
-	r.MustBizra("federation", "invite", "--federation", r.Document, "--operator-key", r.Operator, "--name", name, "--out", home)
+	r.JoinHome(home, r.Voters[0], r.Operator)
 	fresh := r.Add(home)
 	fresh.Start("--join", r.Voters[0].Ready.Address)
 	fresh.AwaitReady()

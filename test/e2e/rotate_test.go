@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
@@ -41,16 +40,11 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	a.MustBizra("agent", "revoke", "planner", "--operator-key", fresh, "--node", a.Voters[0].Ready.HTTP)
 
 	home := filepath.Join(a.Dir, "a-2")
-	var member struct {
-		NodeKey string `json:"node_key"`
-	}
-	if err := json.Unmarshal([]byte(a.MustBizra("federation", "invite", "--federation", second, "--operator-key", fresh, "--name", "a-2", "--out", home, "--json")), &member); err != nil {
-		t.Fatal(err)
-	}
+	a.JoinHome(home, a.Voters[0], fresh)
 	was, node := a.Voters[0], a.Add(home)
 	node.Start("--join", was.Ready.Address)
 	node.AwaitReady()
-	a.MustBizra("region", "replace", was.Name, "--name", "a-2", "--node-key", member.NodeKey, "--operator-key", fresh, "--node", was.Ready.HTTP)
+	a.MustBizra("region", "replace", was.Name, "--name", "a-2", "--node-key", peerOf(t, node).String(), "--operator-key", fresh, "--node", was.Ready.HTTP)
 	agent = a.Agent("planner-2", &record, node)
 	awaitFinality(t, agent, workload.OpenStep("a", "after"), Patience, nil)
 	was.Kill()

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -9,6 +10,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // getWithToken returns the response to a request with a token. Its body is closed at the end of the test.
@@ -37,10 +44,11 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	home := filepath.Join(dir, "reader")
 	writeCertificate(t, cert, key)
 	r := Bootstrap(t, Options{Voters: 1})
-	r.MustBizra("federation", "invite", "--federation", filepath.Join(r.Voters[0].Home, "federation.json"), "--operator-key", r.Operator, "--out", home, "--valid", "1h")
+	r.grantForAnHour(home)
 	n := r.Add(home)
-	n.StartUnready("--tls-cert", cert, "--tls-key", key)
+	n.StartUnready("--tls-cert", cert, "--tls-key", key, "--join", r.Voters[0].Ready.Address)
 	n.AwaitListening()
+	n.AwaitLog(0, "this node's invitation expires soon")
 	secure := func(args ...string) string {
 		out, errOut, _ := Run(t, "", "env", append([]string{"SSL_CERT_FILE=" + cert, built.bizra}, args...)...)
 		return out + errOut
@@ -83,4 +91,26 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 		t.Errorf("the doctor's advice for an unknown issuer:\n%s", out)
 	}
 	n.Stop()
+}
+
+// grantForAnHour makes the home of a member whose access expires.
+func (r *Region) grantForAnHour(dir string) {
+	r.t.Helper()
+	key, err1 := pci.LoadKey(r.Operator)
+	doc, err2 := userfile.ReadDocument(r.Document)
+	if err := errors.Join(err1, err2); err != nil {
+		r.t.Fatal(err)
+	}
+
+	err1 = bootstrap.NewMember(doc, key.Public(), dir)
+	nodeKey, err2 := pci.LoadKey(filepath.Join(dir, "node.key"))
+	if err := errors.Join(err1, err2); err != nil {
+		r.t.Fatal(err)
+	}
+
+	operator := &operate.Operator{Client: r.Voters[0].Client(), Key: key}
+	item := grant.Item{Role: grant.Member, Key: nodeKey.Public(), ValidMillis: grant.HourMillis}
+	if _, err := operator.Grant(r.t.Context(), item); err != nil {
+		r.t.Fatal(err)
+	}
 }

@@ -5,7 +5,7 @@ nodes: [eu-1, eu-2, eu-3]
 # again.
 bootstrap: true
 
-# Nodes without a vote, which answer reads. The secret bizra-NAME contains the home of each, as `bizra federation invite` makes it. Their number
+# Nodes without a vote, which answer reads. The secret bizra-NAME contains the line of each, from `bizra invite member`, as `invitation`. Their number
 # follows the load.
 members:
   nodes: []

@@ -1,6 +1,6 @@
 {{- /* The StatefulSet of voters or members. It takes the root with name, part and nodes added. */}}
 {{- define "bizra.nodes" -}}
-{{- $files := list "federation.json" "invitation.json" "node.json" "node.key" "region-cosign.key" "region-log.key" }}
+{{- $files := list "federation.json" "invitation" "node.json" "node.key" "region-cosign.key" "region-log.key" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
