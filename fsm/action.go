@@ -224,7 +224,24 @@ func (a *parsedAction) readRevoke(o *pci.Object) {
 }
 
 func (m *Machine) applyRegister(eval *evaluation) error {
-	return m.registerAgent(eval.act.register, eval.at.log)
+	agent := eval.act.register
+	held, found, err := m.grants().byKey(agent.PublicKey)
+	if err != nil {
+		return err
+	}
+
+	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
+	isLogin := found && held.Kind == grant.KindKey && held.Role == grant.Operator && held.State == grant.Active
+	if !isLogin || held.Operator != eval.env.Sender.PublicKey || agent.Approver {
+		return m.registerAgent(agent, eval.at.log)
+	}
+	if err := m.checkKeyUnregistered(m.scratch, agent.PublicKey); err != nil {
+		return err
+	}
+
+	// The agent ends with the login, and has a quota of its own.
+	agent.Admitted = &Admitted{Holder: held.Key, Invitation: held.Key}
+	return m.admitAgent(held, agent)
 }
 
 // applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.

@@ -218,8 +218,11 @@ func (m *Machine) readmitAgent(holder *grant.Grant, id string) error {
 	return m.addGrant(holder)
 }
 
-// holdsGrant reports whether the agent's own key was admitted, unlike that of a laptop's later agent.
-func (a *Agent) holdsGrant() bool { return a.Admitted != nil && a.Admitted.Holder == a.PublicKey }
+// holdsGrant reports whether the agent's own key was admitted, unlike that of a laptop's later agent. The agent of a
+// login does not count, because one operator alone could then revoke another's login.
+func (a *Agent) holdsGrant() bool {
+	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
+}
 
 func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via}

@@ -124,7 +124,7 @@ type Agent struct {
 type Admitted struct {
 	_             struct{} `cbor:",toarray"`
 	Holder        [32]byte // key of that grant
-	Invitation    [32]byte // all agents of one invitation share a quota
+	Invitation    [32]byte // all agents of one invitation share a quota; for the agent of a login, Holder
 	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
 }
 

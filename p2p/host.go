@@ -56,7 +56,7 @@ func defaultHostLimits() *hostLimits {
 	const conns = 2048
 	return &hostLimits{
 		conns:           conns,
-		connsPerPeer:    8,
+		connsPerPeer:    32, // each command of one login has its own
 		connsPerAddress: 64,
 		streams:         8192,
 		streamsPerPeer:  512,

@@ -33,6 +33,7 @@ type Limits struct {
 	Timeout          time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
 	PerPeerPerSecond float64       // rate of new streams from one peer; 0: unlimited
 	PerPeerBurst     int           // burst for PerPeerPerSecond; 10
+	ClientFactor     int           // multiplies the limits of one peer for a client; 1
 	StrangerPerSec   float64       // rate of new streams from all strangers together; 4
 	StrangerBurst    int           // burst for StrangerPerSec; 16
 	RecheckInterval  time.Duration // interval between checks whether open streams are still allowed; 5 s
@@ -45,6 +46,7 @@ func (l Limits) withDefaults() Limits {
 	l.PerPeerMax = cmp.Or(l.PerPeerMax, 32)
 	l.Timeout = cmp.Or(l.Timeout, 10*time.Second)
 	l.PerPeerBurst = cmp.Or(l.PerPeerBurst, 10)
+	l.ClientFactor = cmp.Or(l.ClientFactor, 1)
 	l.StrangerPerSec = cmp.Or(l.StrangerPerSec, 4)
 	l.StrangerBurst = cmp.Or(l.StrangerBurst, 16)
 	l.RecheckInterval = cmp.Or(l.RecheckInterval, 5*time.Second)
@@ -246,10 +248,18 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	return context.WithValue(ctx, addressKey{}, from.address), done, true
 }
 
+// factor returns how many peers an opener counts as.
+func (srv *Server) factor(from opener) int {
+	if from.role == Client {
+		return srv.limits.ClientFactor
+	}
+	return 1
+}
+
 // hasRoom reports whether the limits on open streams allow one more. The caller holds mu.
 func (srv *Server) hasRoom(from opener) bool {
 	free := srv.capacity(from.role) - len(srv.streams)
-	if free <= 0 || srv.perPeer[from.id] >= srv.limits.PerPeerMax {
+	if free <= 0 || srv.perPeer[from.id] >= srv.limits.PerPeerMax*srv.factor(from) {
 		return false
 	}
 
@@ -277,7 +287,7 @@ func (srv *Server) takeToken(from opener) bool {
 		return srv.strangers.Allow()
 	}
 	if srv.limits.PerPeerPerSecond > 0 {
-		return srv.rate(from.id).Allow()
+		return srv.rate(from.id, srv.factor(from)).Allow()
 	}
 	return true
 }
@@ -349,11 +359,11 @@ func (srv *Server) capacity(role Role) int {
 
 // rate returns the rate limiter of an admitted peer. The document and [AdmissionsMax] limit their number. The caller
 // holds mu.
-func (srv *Server) rate(p peer.ID) *rate.Limiter {
+func (srv *Server) rate(p peer.ID, factor int) *rate.Limiter {
 	if l, ok := srv.rates[p]; ok {
 		return l
 	}
-	l := rate.NewLimiter(rate.Limit(srv.limits.PerPeerPerSecond), srv.limits.PerPeerBurst)
+	l := rate.NewLimiter(rate.Limit(srv.limits.PerPeerPerSecond*float64(factor)), srv.limits.PerPeerBurst*factor)
 	srv.rates[p] = l
 	return l
 }
@@ -364,7 +374,7 @@ func (srv *Server) recheck() time.Duration {
 	srv.mu.Lock()
 	open := maps.Clone(srv.streams)
 	maps.DeleteFunc(srv.rates, func(_ peer.ID, l *rate.Limiter) bool {
-		return l.Tokens() >= float64(srv.limits.PerPeerBurst)
+		return l.Tokens() >= float64(l.Burst())
 	})
 	idle := len(open) == 0 && len(srv.rates) == 0
 	srv.mu.Unlock()

@@ -139,8 +139,8 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 
 	now := time.Now().UnixMilli()
 	known, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
-		if agent, err := v.AgentByKey(key); err == nil {
-			return agent.ActiveAt(now) && agent.PublicKey == key, nil
+		if agent, err := v.AgentByKey(key); err == nil && agent.ActiveAt(now) && agent.PublicKey == key {
+			return true, nil
 		}
 
 		held, err := v.GrantByKey(key)

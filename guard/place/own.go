@@ -11,7 +11,8 @@ import (
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
 // their names.
 var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json tools.yaml models.yaml models-cache.json
-	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local`)
+	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
+	login.key operator.key invitation.key`)
 
 // AddOwn tells the map of another folder with bizra's files than ~/.bizra. It ignores a folder that contains the home.
 func (m *Map) AddOwn(dir string) {
@@ -19,6 +20,14 @@ func (m *Map) AddOwn(dir string) {
 	if dir != "" && !Under(m.home, dir) && !slices.Contains(m.own, dir) {
 		m.own = append(m.own, dir)
 	}
+}
+
+// LoginFolders returns the folders in which `bizra login` may keep contexts.
+func (m *Map) LoginFolders() (folders []string) {
+	for _, dir := range m.own {
+		folders = append(folders, dir+"/contexts")
+	}
+	return folders
 }
 
 // Own reports whether an absolute path, which may have wildcards, can be in a folder of bizra. rest is the path within
@@ -67,6 +76,11 @@ func inOwn(rest string) Place {
 	// These folders have the texts of every project.
 	inRegion := Expands(top, "region") && rest != "region/federation.json"
 	hasMemories := Expands(top, "waiting") || inRegion
+
+	// Logins and servers have keys and invitations, also under names that do not say so.
+	if Expands(top, "contexts") || Expands(top, "nodes") {
+		return Place{effect.Secret, effect.InHome, true}
+	}
 
 	// Each region has a folder of keys, which a wildcard may match.
 	inAnyFolder := top != rest && strings.ContainsAny(top, "*?[")

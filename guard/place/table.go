@@ -19,7 +19,7 @@ import (
 const kinds = `
 history  ./.git ./.git/objects/ ./.git/refs/ ./.git/logs/ ./.git/packed-refs ./.git/modules/ ./.git/worktrees ./.hg
 history  ./.hg/store/ ./.svn ./.jj ./.jj/repo/ ./.sl
-secret   .bizra/*key* .bizra/keys/
+secret   .bizra/*key* .bizra/keys/ .bizra/contexts/
 guard    ~/.bizra/ .bizra/ bizra-hook bizra-hook.exe bizra-guard ~/.local/bin/bizra ~/go/bin/bizra ~/bin/bizra
 guard    /usr/local/bin/bizra /usr/bin/bizra
 guard    ~/.cursor/hooks.json ~/.cursor/permissions.json ~/.cursor/cli-config.json

@@ -50,12 +50,16 @@ func bizraItself(sh *shell.Shell, args []string, _ string) string {
 	isUnknown := mark.Has(words[0]) || (listed && mark.Has(words[1]))
 
 	switch {
-	case signs, exportsTexts:
+	case signs, exportsTexts, words[0] == "node" && takesAccess(sh, args):
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 	case words[0] == "memory":
 		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
 		sh.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. " +
 			"Use the tools remember, recall and forget. If you have none, ask the person to run `bizra up --memory`.")
+	case usesLogin(sh, words[0], args):
+		report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, sh.Subject())
+		sh.Advise("This would use the person's login, which reads the whole region and signs in their name. " +
+			"For this machine, begin the command with `bizra --context none`.")
 	case listed && (subs == nil || match.In(words[1], subs...)), listsChildren:
 		sh.ReportAbout(effect.UnknownProgram(), args[0])
 	case installs, isUnknown:
@@ -78,7 +82,8 @@ func hookProgram(sh *shell.Shell, _ []string, _ string) string {
 // programs have such a command too, the file must be a build of bizra.
 func isRenamedBizra(sh *shell.Shell, program string, args []string) bool {
 	words := bizraCommand(args)
-	isCommonCommand := match.In(words[0], "down", "up", "join", "approve", "service", "hook", "guard")
+	isCommonCommand := match.In(words[0], "down", "up", "join", "approve", "service", "hook", "guard",
+		"login", "invite", "access", "token", "ui")
 	if isCommonCommand && strings.Contains(program, "/") {
 		builtFrom := sh.Disk.GoPackage(sh.Abs(program, sh.Dir))
 		if path.Base(builtFrom) == "bizra" {

@@ -82,6 +82,8 @@ Cloudflare token|30|v1.0- cfut_
 Postman key|30|PMAK-
 Atlassian token|40|ATATT3 ATCTT3
 Twilio key|30|SK
+bizra invitation|80|bz1
+bizra token|40|bizra_
 `
 
 type prefix struct {

@@ -1,9 +1,12 @@
 package login
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"net/http"
 	"slices"
@@ -54,9 +57,9 @@ type Connection struct {
 	open    context.Context //nolint:containedctx // ends with Close
 	running sync.WaitGroup
 
-	beforeClose func() error // may be nil
-	answered    atomic.Bool  // the last request got an answer
-	wrote       atomic.Bool  // a request may have changed the region
+	login    *Context    // nil unless it is that of a context
+	answered atomic.Bool // the last request got an answer
+	wrote    atomic.Bool // a request may have changed the region
 }
 
 // Connect returns a connection to the voters of a region. It dials only when there is a request. The caller must close
@@ -98,7 +101,23 @@ func (c *Connection) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Context().Err() == nil {
 		c.answered.Store(err == nil)
 	}
+
+	// A client repeats a request after any error, but this one will not pass.
+	if c.login != nil && errors.Is(err, p2p.ErrAccessRevoked) {
+		return forbidden("Context " + c.login.Name + " no longer works: " + p2p.ErrAccessRevoked.Error()), nil
+	}
 	return res, err
+}
+
+func forbidden(detail string) *http.Response {
+	const status = http.StatusForbidden
+	problem := client.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: detail}
+	body, _ := json.Marshal(problem) // it has only texts and numbers
+	return &http.Response{
+		StatusCode: status,
+		Header:     http.Header{"Content-Type": {client.MediaProblem}},
+		Body:       io.NopCloser(bytes.NewReader(body)),
+	}
 }
 
 // Client returns a client that uses the connection. It sets the URLs and the HTTP client of cfg.
@@ -110,8 +129,8 @@ func (c *Connection) Client(cfg client.Config) (*client.Client, error) {
 
 // Close saves what the connection has learned, and ends its requests.
 func (c *Connection) Close() (err error) {
-	if c.beforeClose != nil {
-		err = c.beforeClose()
+	if c.login != nil {
+		err = c.login.catchUp(c)
 	}
 
 	c.stop()

@@ -250,3 +250,12 @@ func (s Store) HasOperatorKey(name string) bool {
 	_, err := os.Stat(filepath.Join(s.path(name), fileOperatorKey))
 	return err == nil
 }
+
+// WithOperatorKey returns the name of a context that has its own operator key, or "".
+func (s Store) WithOperatorKey() string {
+	keys, _ := fs.Glob(os.DirFS(string(s)), "[^.]*/"+fileOperatorKey) // the pattern is valid
+	if len(keys) == 0 {
+		return ""
+	}
+	return strings.ReplaceAll(filepath.Dir(keys[0]), "+", "/")
+}

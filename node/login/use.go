@@ -39,7 +39,7 @@ func (c *Context) Connect(version string) (*Connection, error) {
 		return nil, err
 	}
 
-	conn.beforeClose = func() error { return c.catchUp(conn) }
+	conn.login = c
 	return conn, nil
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
@@ -460,6 +461,11 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}
+		if name := login.Store(cfg.Dir.Path(login.Folder)).WithOperatorKey(); name != "" {
+			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
+				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
+		}
+
 		unattended := fmt.Errorf("--purge deletes %v with all records and keys, "+
 			"and there is no terminal to ask you: confirm with --yes", cfg.Dir)
 		question := fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir)
