@@ -224,7 +224,7 @@ func newMarketPayCommand() *cobra.Command {
 
 	opts.addTradeFlags(cmd)
 
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: from your login)")
 	return cmd
 }
 

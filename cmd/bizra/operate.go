@@ -26,7 +26,7 @@ type operatorOptions struct {
 }
 
 func (opts *operatorOptions) addOperatorFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: from your login)")
 }
 
 // addChangeFlags adds the flags of a command that changes a region's document, voters or children.

@@ -80,7 +80,7 @@ If no voter is left, use the home of a member, or one that "bizra ledger restore
 
 	neededFlag(cmd, &opts.home, "data-dir", "the home of the voter that still has its disk, or of a member if none has",
 		"name the home of the voter that still has its disk")
-	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: that of your login)")
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "", "key file of an operator (default: from your login)")
 	cmd.Flags().StringArrayVar(&opts.cosigner, "cosigner", nil,
 		"key `file` of another operator, if the region needs several; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.join, "join", nil,

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -55,6 +56,7 @@ type sessionStepOptions struct {
 	tokens        int64
 	resource      string
 	approverKey   string
+	approve       bool
 	to            string
 	via           []string
 }
@@ -111,6 +113,7 @@ terminated.
 		"`NAME=UNITS` that the step needs a license for, such as gpu=2")
 	cmd.Flags().StringVar(&opts.approverKey, "approver-key", "",
 		"key `file` of an operator or approver who approves this step once, if a rule asks for a person")
+	cmd.Flags().BoolVar(&opts.approve, "approve", false, "like --approver-key, with the operator key of your login")
 	cmd.Flags().StringVar(&opts.to, "to", "", "take exactly one step, to this `state`")
 	restrict(cmd, "to", &opts.to,
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
@@ -154,7 +157,7 @@ func adviceInFlags() []string {
 		"An operator, or an approver of the agent's owner, can approve the call with approval.grant; " +
 			"then repeat the call with its id in data.approval.",
 		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
-			"`bizra dev` prints where its operator's key is.",
+			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve.",
 
 		"data.operation_type", "--type",
 		"its operation_type", "its --type",
@@ -196,7 +199,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		action.Input = move.Input
 		action.Description = cmp.Or(action.Description, move.Description)
 	}
-	if opts.approverKey != "" {
+	if opts.approverKey != "" || opts.approve {
 		if action.Approval, err = sub.approve(cmd, opts.approverKey, action, id); err != nil {
 			return err
 		}
@@ -227,7 +230,12 @@ func (opts *sessionStepOptions) viaStates(hasTo bool) (via []session.State, err 
 
 // approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
 func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
-	key, err := openKey("approver-key", keyFile, "")
+	var key pci.Signer
+	if mine, _ := loginOf(cmd); mine != nil && keyFile == "" {
+		key, err = mine.OperatorKey(operatorPassphrase)
+	} else {
+		key, err = openKey("approver-key", keyFile, "without a login, name the key file of an operator")
+	}
 	if err != nil {
 		return "", err
 	}

@@ -32,7 +32,7 @@ func usesLogin(sh *shell.Shell, command string, args []string) bool {
 	// bizra leaves the current login alone for an HTTP address. An unknown word could name the login again.
 	isOtherNode := func(node string) bool { return !strings.HasPrefix(node, "http") }
 	onlyHTTP := nodeIsSure && !slices.ContainsFunc(nodes, isOtherNode)
-	if (contextIsSure || onlyHTTP) && !slices.ContainsFunc(args, mark.Has) {
+	if (contextIsSure || onlyHTTP) && !mark.Has(strings.Join(args, " ")) {
 		return false
 	}
 
@@ -68,11 +68,12 @@ func bizraOption(args []string, name string) (values []string, sure bool) {
 // takesAccess reports whether `bizra node` founds a region or uses an invitation. A multiaddr gives no rights.
 func takesAccess(sh *shell.Shell, args []string) bool {
 	joins, _ := bizraOption(args, "--join")
+	joins = append(joins, sh.Get("BIZRA_NODE_JOIN"))
 	isInvitation := func(join string) bool {
 		isMultiaddr := strings.HasPrefix(join, "/ip") || strings.HasPrefix(join, "/dns")
 		return join != "" && !isMultiaddr && !mark.Has(join)
 	}
 
 	byVariable := sh.Get("BIZRA_INVITATION") != "" || sh.Get("BIZRA_NODE_INIT") != ""
-	return byVariable || has(args, "--init") || slices.ContainsFunc(append(joins, sh.Get("BIZRA_NODE_JOIN")), isInvitation)
+	return byVariable || has(args, "--init") || slices.ContainsFunc(joins, isInvitation)
 }

@@ -162,7 +162,8 @@ type Request struct {
 func (s Store) Begin(req Request) (*Context, error) {
 	name := cmp.Or(req.Name, req.Federation+"/"+req.Region)
 	if !namePattern.MatchString(name) || name == None {
-		return nil, fmt.Errorf("%q cannot name a context: use lower-case letters, digits and ._@/-, but not %q", name, None)
+		return nil, fmt.Errorf("%q cannot name a context: use lower-case letters, digits and ._@/-, but not %q",
+			name, None)
 	}
 
 	origin := originOf(req.Invitation)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"time"
 
@@ -124,7 +123,7 @@ func (c *Context) KeepLease(ctx context.Context, conn *Connection) error {
 		return err
 	}
 
-	lease := &enroll.Lease{Host: conn.host, Key: key, Voters: conn.voters, Line: line, Log: slog.New(slog.DiscardHandler)}
+	lease := &enroll.Lease{Host: conn.host, Key: key, Voters: conn.voters, Line: line}
 	renew := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
 		defer cancel()

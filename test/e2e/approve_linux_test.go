@@ -62,7 +62,7 @@ func (u *user) start(args ...string) *bufio.Reader {
 // open starts `bizra ui` and returns the address.
 func (u *user) open(args ...string) string {
 	u.t.Helper()
-	line, err := u.start(append([]string{"open", "--no-browser", "--json"}, args...)...).ReadBytes('\n')
+	line, err := u.start(append([]string{"ui", "--no-browser", "--json"}, args...)...).ReadBytes('\n')
 	var said struct{ Address string }
 	if err := json.Unmarshal(line, &said); err != nil || said.Address == "" {
 		u.t.Fatalf("bizra ui prints %q, want an address: %v", line, err)

@@ -1,0 +1,186 @@
+package login
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+func readerRequest() Request {
+	return Request{Federation: "acme", Region: "a", Role: "reader", Invitation: "line"}
+}
+
+func loggedIn(t *testing.T, document *federation.Document) *Context {
+	t.Helper()
+	c, err := Store(t.TempDir()).Begin(readerRequest())
+	if err == nil {
+		err = c.Finish(Admission{Document: document})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestLoginsWithOneLineShareTheirKeys(t *testing.T) {
+	store := Store(t.TempDir())
+	keys := make([][]byte, 8)
+	var logins sync.WaitGroup
+	for i := range keys {
+		logins.Go(func() {
+			if c, err := store.Begin(readerRequest()); err == nil {
+				keys[i], _ = os.ReadFile(c.Path(fileLoginKey))
+			}
+		})
+	}
+	logins.Wait()
+
+	for i, key := range keys {
+		if len(key) == 0 || !bytes.Equal(key, keys[0]) {
+			t.Errorf("login %d failed or got a key of its own, want that of the first", i)
+		}
+	}
+
+	other := readerRequest()
+	other.Invitation = "another line"
+	if _, err := store.Begin(other); !errors.Is(err, ErrExists) {
+		t.Errorf("another line for the same name: got %v, want ErrExists", err)
+	}
+	if store.Use("acme/a") == nil {
+		t.Error("a pending context became the current one")
+	}
+}
+
+func TestAFailedBeginLeavesNothing(t *testing.T) {
+	store := Store(t.TempDir())
+	short := func() ([]byte, error) { return []byte("short"), nil }
+	for _, req := range []Request{{Name: ".."}, {Name: None}, {Name: "a", Role: "operator", Passphrase: short}} {
+		if _, err := store.Begin(req); err == nil {
+			t.Errorf("context %q was made, want an error", req.Name)
+		}
+	}
+	for _, name := range []string{"", ".", ".."} {
+		if err := store.Remove(name); !errors.Is(err, ErrNotFound) {
+			t.Errorf("removing %q: got %v, want ErrNotFound", name, err)
+		}
+	}
+
+	if left, err := os.ReadDir(string(store)); err != nil || len(left) > 0 {
+		t.Errorf("the store has %v (%v), want nothing", left, err)
+	}
+}
+
+func TestASlowCommandForgetsNoChange(t *testing.T) {
+	c := loggedIn(t, fsmtest.New(1, 1).Document)
+	const (
+		one   = `{"changes":[{"proofs":["AA=="]}]}`
+		two   = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]}]}`
+		three = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]},{"proofs":["Ag=="]}]}`
+	)
+
+	// All three commands began before anything was stored.
+	for _, step := range []struct{ saves, want string }{{two, two}, {one, two}, {three, three}} {
+		err := c.voterSaver(nil)([]byte(step.saves))
+		if got := string(c.knownVoters()); err != nil || got != step.want {
+			t.Errorf("after saving %s: got %s (%v), want %s", step.saves, got, err, step.want)
+		}
+	}
+}
+
+// adoptionBy returns the adoption of a document with the signature of one sender.
+func adoptionBy(sender *fsmtest.Sender, next *fsmtest.Federation) []byte {
+	proof := sender.Sign(action.FederationAdopt, "", next.Adopts())
+	return (&fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil)
+}
+
+const someMillis = 1_800_000_000_000
+
+func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
+	alone := fsmtest.New(1, 1)
+	several := fsmtest.New(4, 1)
+	for name, c := range map[string]struct {
+		was    *fsmtest.Federation
+		signer *fsmtest.Sender
+		want   int64
+	}{
+		"the operator of the only region":     {alone, alone.Operator("a", someMillis), 2},
+		"an agent":                            {alone, alone.Agent("mallory", someMillis), 1},
+		"the operator of one of four regions": {several, several.Operator("a", someMillis), 1},
+	} {
+		voter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if path.Base(r.URL.Path) != "2" {
+				w.Header().Set("Content-Type", client.MediaProblem)
+				w.WriteHeader(http.StatusNotFound)
+				fmt.Fprint(w, "{}")
+				return
+			}
+			w.Header().Set("Content-Type", client.MediaJSON)
+			_, _ = w.Write(adoptionBy(c.signer, c.was.Next(fsmtest.Stricter)))
+		}))
+		t.Cleanup(voter.Close)
+		region, _ := client.New(client.Config{URLs: []string{voter.URL}})
+
+		mine := loggedIn(t, c.was.Document)
+		for range 2 { // the second time begins from the new pin
+			followed := mine.follow(t.Context(), region)
+			pinned, err := mine.Document()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if pinned.Version != c.want || (followed == nil) != (c.want == 2) {
+				t.Errorf("signed by %s: pinned version %d (%v), want %d", name, pinned.Version, followed, c.want)
+			}
+		}
+	}
+}
+
+func FuzzSuccessor(f *testing.F) {
+	was := fsmtest.New(1, 1)
+	next := was.Next(fsmtest.Stricter)
+	f.Add(adoptionBy(was.Operator("a", someMillis), next))
+	f.Add(fmt.Appendf(nil, `{"document":%s}`, next.Document.Canonical()))
+	f.Add([]byte(`[]`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		got, err := successor(new(certificate.Chain), was.Document, was.Document, text)
+		if err == nil && got.Digest() != next.Document.Digest() {
+			t.Errorf("accepted a document that nobody signed: %s", text)
+		}
+	})
+}
+
+func TestInvitationsAreMasked(t *testing.T) {
+	for i := range 5000 {
+		key := fsmtest.Key(fmt.Sprint("line ", i))
+		line := &invitation.Line{
+			Role:       grant.Operator,
+			Federation: strings.Repeat("a", 1+i%63),
+			Region:     []string{"eu", "example", "test"}[i%3],
+			Secret:     key.Seed(),
+			Addresses:  []string{"/ip4/10.0.0.1/tcp/4420/p2p/" + p2p.PeerID(key.Public()).String()},
+			Founding:   true,
+		}
+
+		const shownMax = 40
+		if got := secret.Mask("bizra login " + line.String()); len(got) > shownMax {
+			t.Fatalf("line %d is shown as %q, want it masked", i, got)
+		}
+	}
+}
