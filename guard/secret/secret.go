@@ -82,7 +82,7 @@ Cloudflare token|30|v1.0- cfut_
 Postman key|30|PMAK-
 Atlassian token|40|ATATT3 ATCTT3
 Twilio key|30|SK
-bizra invitation|80|bz1
+bizra invitation|96|bz1i
 bizra token|40|bizra_
 `
 
@@ -281,7 +281,12 @@ func issuedKey(text string, at int, list []prefix) Match {
 
 		start := at + len(form.text)
 		end := run(text[:min(len(text), start+form.least+extraBytes)], start, keySigns)
-		if !form.fits(text[start:end]) || !varied(text[start:end], 9) {
+		if !form.fits(text[start:end]) {
+			continue
+		}
+
+		// An invitation is so long that it may contain a word like "test" by chance.
+		if form.kind != "bizra invitation" && !varied(text[start:end], 9) {
 			continue
 		}
 		if len(form.text) > shortPrefixBytes || !paddedBase64(text, at) {

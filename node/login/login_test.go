@@ -107,7 +107,7 @@ func TestASlowCommandForgetsNoChange(t *testing.T) {
 
 // adoptionBy returns the adoption of a document with the signature of one sender.
 func adoptionBy(sender *fsmtest.Sender, next *fsmtest.Federation) []byte {
-	proof := sender.Sign(action.FederationAdopt, "", next.Adopts())
+	proof := sender.Sign(action.FederationAdopt, next.Adopts(), "")
 	return (&fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil)
 }
 
