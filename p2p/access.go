@@ -81,7 +81,7 @@ func Rules() []Rule {
 			"a new node needs the federation document, and may use an invitation; a laptop asks who votes; " +
 				"strangers get only that, at a low rate",
 		},
-		{ProtocolFound, []Role{Stranger}, "only a server without a region serves it, to the holder of its line"},
+		{ProtocolFound, Roles(), "only a server without a region serves it, to the holder of its line"},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
 		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},

@@ -45,7 +45,9 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 	return nil
 }
 
-func (opts *acceptOptions) confirmRegions(cmd *cobra.Command, acceptor *founding.Acceptor, requests []wire.Grant) error {
+func (opts *acceptOptions) confirmRegions(
+	cmd *cobra.Command, acceptor *founding.Acceptor, requests []wire.Grant,
+) error {
 	was, _, err := operate.InForce(cmd.Context(), acceptor.Operator.Client)
 	if err != nil {
 		return err

@@ -49,7 +49,7 @@ func newFederationNewCommand() *cobra.Command {
 
 	neededFlag(cmd, &opts.name, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
 	cmd.Flags().StringSliceVar(&opts.regions, "regions", nil, "names of the regions")
-	opts.addBootstrapFlags(cmd, "voters of each region: 1, 3 or 5")
+	opts.addBootstrapFlags(cmd)
 	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
 		"`file` of the constitution in YAML; without it the default one")
 	cmd.Flags().BoolVar(&opts.openRegistration, "open-registration", false,
@@ -69,8 +69,8 @@ type bootstrapOptions struct {
 }
 
 // addBootstrapFlags adds the flags of a command that creates regions.
-func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command, votersUsage string) {
-	addVotersFlag(cmd, &opts.voters, votersUsage)
+func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command) {
+	addVotersFlag(cmd, &opts.voters, "voters of each region: 1, 3 or 5")
 	cmd.Flags().IntVar(&opts.operators, "operators", 1, "number of operators of each region; each gets a key")
 	cmd.Flags().IntVar(&opts.operatorsNeeded, "operators-needed", 1,
 		"how many operators of a region must sign a change of its document or voters")

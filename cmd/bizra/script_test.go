@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -79,10 +80,27 @@ func TestScripts(t *testing.T) {
 			"field":      field,
 			"sshagent":   sshAgent,
 			"hooknode":   hookNode,
+			"graft":      graft,
 			"getlog":     getLog,
 			"putlog":     putLog,
 		},
 	})
+}
+
+// graft replaces the document in the second file by the successor of the first, with the second one's region in front.
+func graft(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: graft DOCUMENT OTHER")
+	}
+	was, err := federation.Parse([]byte(ts.ReadFile(args[0])))
+	ts.Check(err)
+	other, err := federation.Parse([]byte(ts.ReadFile(args[1])))
+	ts.Check(err)
+
+	next := was.Next()
+	next.Regions = slices.Concat(other.Regions, next.Regions)
+	next.Regions[0].Generation = next.Version
+	ts.Check(os.WriteFile(ts.MkAbs(args[1]), next.Canonical(), 0o600))
 }
 
 // linesOfLog returns all lines in the log of a home.

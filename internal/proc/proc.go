@@ -77,7 +77,7 @@ type Node struct {
 	cfg     Config
 	command *exec.Cmd
 	ready   chan struct{} // closed when first is set
-	first   string        // first line of standard output; "" if there is none
+	first   string        // the line of [ParseReady]; "" if there is none
 	exited  chan struct{} // closed when wait is set
 	wait    error         // result of the process
 }
@@ -110,8 +110,10 @@ func Start(cfg Config) (*Node, error) {
 func (n *Node) watch(out io.Reader) {
 	lines := bufio.NewScanner(out)
 	lines.Buffer(nil, readyLineBytesMax)
-	if lines.Scan() {
-		n.first = lines.Text()
+	for n.first == "" && lines.Scan() {
+		if strings.HasPrefix(lines.Text(), "listening ") { // a new node first says what it waits for
+			n.first = lines.Text()
+		}
 	}
 	close(n.ready)
 	_, _ = io.Copy(io.Discard, out) // ends with the process

@@ -33,10 +33,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
-	if err := o.setJoin(&cfg); err != nil {
-		return cfg, err
-	}
-	if err := o.checkInit(&cfg); err != nil {
+	if err := cmp.Or(o.setJoin(&cfg), o.checkInit(&cfg)); err != nil {
 		return cfg, err
 	}
 

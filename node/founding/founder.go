@@ -204,7 +204,7 @@ func (f *Founder) checkNewFederation() error {
 	contexts, err := f.Store.List()
 	for _, c := range contexts {
 		if c.Federation == f.Line.Federation && c.Region != f.Line.Region {
-			return fmt.Errorf("you have a login to federation %s, and this line would found a second one of that name. "+
+			return fmt.Errorf("you have a login to federation %s, and this line would found another of that name. "+
 				"To add a region, run `bizra invite region`, and start the server with --init %s --join LINE",
 				c.Federation, f.Line.Region)
 		}
@@ -388,7 +388,7 @@ func AwaitReady(ctx context.Context, own *login.Context, version string) error {
 			return nil
 		}
 		if periodic.Sleep(ctx, readyPoll) != nil {
-			return fmt.Errorf("you are logged in to %s, but it is not ready; its server's log says why: %w", own.Name, err)
+			return fmt.Errorf("you are logged in to %s, but it is not ready; its log says why: %w", own.Name, err)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 		case doc != nil:
 			return doc, nil
 		case errors.Is(err, errOtherKeys):
-			return nil, s.giveUp(ctx, &enroll.Refusal{Sentence: err.Error() + "; its operators must remove the region."})
+			return nil, s.giveUp(ctx, &enroll.Refusal{Sentence: err.Error() + "; it must remove the region."})
 		case refused != nil:
 			return nil, s.giveUp(ctx, refused)
 		case err == nil:

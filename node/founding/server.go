@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -101,6 +102,10 @@ type server struct {
 // listen has the addresses at which the login expects the node, with the ports that the system chose. The error matches
 // [enroll.ErrRefused] if the federation refuses the region.
 func Wait(ctx context.Context, cfg Config) (listen []string, err error) {
+	if err := cfg.completeName(); err != nil {
+		return nil, err
+	}
+
 	locked, _, err := home.LockNew(cfg.Dir, home.FileBootstrap, "region-*.key")
 	if err != nil {
 		return nil, home.WithAdvice(cfg.Dir, err)
@@ -123,21 +128,29 @@ func Wait(ctx context.Context, cfg Config) (listen []string, err error) {
 	return listen, srv.forget()
 }
 
-// checkName completes the name, and compares it with the invitation and the home.
-func (s *server) checkName() error {
-	if line := s.Invitation; line != nil {
-		s.Name.Federation = cmp.Or(s.Name.Federation, line.Federation)
-		if s.Name.Federation != line.Federation {
+// completeName takes the federation from the invitation, and refuses a name with which no region can begin.
+func (c *Config) completeName() error {
+	if line := c.Invitation; line != nil {
+		c.Name.Federation = cmp.Or(c.Name.Federation, line.Federation)
+		if c.Name.Federation != line.Federation {
 			return usage.Errorf("--init %s: the invitation is for federation %s, so write --init %s",
-				s.Name, line.Federation, s.Name.Region)
+				c.Name, line.Federation, c.Name.Region)
+		}
+		if c.Name.Region == line.Region {
+			return usage.Errorf("--init %s: that is the region that invites you, so choose another name", line.Region)
 		}
 	}
 
+	if c.Name.Federation == "" && !exists(filepath.Join(c.Dir, home.FileNode)) {
+		return usage.Errorf("--init %s: name the new federation too, as in --init acme/%[1]s, "+
+			"or add --join with a line from `bizra invite region`", c.Name)
+	}
+	return nil
+}
+
+// checkName refuses the home of another region.
+func (s *server) checkName() error {
 	if s.home.Identity.Role == "" {
-		if s.Name.Federation == "" {
-			return usage.Errorf("--init %s: name the new federation too, as in --init acme/%[1]s, "+
-				"or add --join with a line from `bizra invite region`", s.Name)
-		}
 		return nil
 	}
 

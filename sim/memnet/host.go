@@ -286,6 +286,8 @@ type swarm struct {
 	host            *Host
 }
 
+func (s *swarm) ListenAddresses() []ma.Multiaddr { return s.host.Addrs() }
+
 func (s *swarm) LocalPeer() peer.ID { return s.host.id }
 
 func (s *swarm) ClosePeer(p peer.ID) error {

@@ -2,7 +2,11 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -32,7 +36,12 @@ func approve(t *testing.T, r *Region, document string, operators ...operator) {
 	t.Helper()
 	digest := fmt.Sprintf("%x", readDocument(t, document).Digest())
 	r.MustBizra("federation", "propose", document, "--operator-key", operators[0].key, "--node", operators[0].node.Ready.HTTP)
-	for _, o := range operators[1:] {
+	approveDigest(t, r, digest, operators[1:]...)
+}
+
+func approveDigest(t *testing.T, r *Region, digest string, operators ...operator) {
+	t.Helper()
+	for _, o := range operators {
 		Await(t, "approve the document on "+o.node.Name, func(context.Context) error {
 			out, errOut, code := r.Bizra("federation", "approve", digest[:8], "--yes", "--operator-key", o.key, "--node", o.node.Ready.HTTP)
 			if code != 0 {
@@ -41,6 +50,44 @@ func approve(t *testing.T, r *Region, document string, operators ...operator) {
 			return nil
 		})
 	}
+}
+
+// addRegion lets a region invite and accept a new one. It returns the new document's file, and the new operator.
+func addRegion(t *testing.T, r *Region, name string, approvers ...operator) (document string, added operator) {
+	t.Helper()
+	asInviter := []string{"--json", "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP}
+	var printed struct{ Name, Line, Digest string }
+	if err := json.Unmarshal([]byte(r.MustBizra(append([]string{"invite", "region"}, asInviter...)...)), &printed); err != nil {
+		t.Fatal(err)
+	}
+
+	added.key, _ = r.Key("operator-of-" + name)
+	added.node = r.Add(filepath.Join(t.TempDir(), "new-"+name))
+	added.node.StartUnready("--init", name, "--join", printed.Line)
+	line := filepath.Join(added.node.Home, "first-login")
+	Await(t, "wait for the line of "+name, func(context.Context) error {
+		_, err := os.Stat(line)
+		return err
+	})
+
+	ctx, cancel := context.WithTimeout(t.Context(), 2*Patience)
+	defer cancel()
+	login := exec.CommandContext(ctx, r.binary, "login", line, "--operator-key", added.key)
+	login.Env = append(os.Environ(), "BIZRA_HOME="+t.TempDir())
+	accept := exec.CommandContext(ctx, r.binary, append([]string{"access", "accept", printed.Name, "--yes"}, asInviter...)...)
+	login.Stderr, accept.Stderr = t.Output(), t.Output()
+	out, err := accept.StdoutPipe()
+	if err := errors.Join(err, login.Start(), accept.Start(), json.NewDecoder(out).Decode(&printed)); err != nil {
+		t.Fatalf("propose %s: %v", name, err)
+	}
+
+	approveDigest(t, r, printed.Digest, approvers...)
+	if err := errors.Join(accept.Wait(), login.Wait()); err != nil {
+		t.Fatalf("accept %s, and log in there: %v", name, err)
+	}
+
+	added.node.AwaitListening()
+	return filepath.Join(added.node.Home, "federation.json"), added
 }
 
 // TestRegionsComeAndGo: a region joins a federation of three, and its votes count at once. Then another region leaves,
@@ -55,16 +102,8 @@ func TestRegionsComeAndGo(t *testing.T) {
 	agent := a.Agent("planner", &record, a.Voters...)
 	awaitFinality(t, agent, workload.OpenStep("a", "before"), Patience, nil)
 
-	join := func(document, region string) (next string, o operator) {
-		out := filepath.Join(t.TempDir(), region)
-		a.MustBizra("federation", "extend", document, "--region", region, "--voters", "1", "--out", out)
-		return filepath.Join(out, "federation.json"), operator{a.Add(filepath.Join(out, region+"-1")), filepath.Join(out, "operators", region+".key")}
-	}
-	second, d := join(a.Document, "d")
-	agree(t, a, second, operatorOf(a), operatorOf(b), operatorOf(c))
 	began := time.Now()
-	d.node.Start("--join", a.Voters[0].Ready.Address)
-	d.node.AwaitReady()
+	second, d := addRegion(t, a, "d", operatorOf(b))
 	c.Voters[0].Stop() // now a certificate needs the new region's vote
 	awaitFinality(t, agent, workload.OpenStep("a", "with-d"), Patience, nil)
 	recovered(t, "A region joins, and a certificate has its vote", time.Since(began))
@@ -77,10 +116,7 @@ func TestRegionsComeAndGo(t *testing.T) {
 	recovered(t, "A lost region is removed, and the others attest without it", time.Since(began))
 	began = time.Now()
 
-	fourth, again := join(third, "c")
-	agree(t, a, fourth, operatorOf(a), operatorOf(b), d)
-	again.node.Start("--join", a.Voters[0].Ready.Address)
-	again.node.AwaitReady()
+	addRegion(t, a, "c", d)
 	b.Voters[0].Stop()
 	awaitFinality(t, agent, workload.OpenStep("a", "with-c"), Patience, nil)
 	recovered(t, "It returns with new keys, and a certificate has its vote", time.Since(began))
@@ -92,13 +128,8 @@ func TestRegionFindsAPartner(t *testing.T) {
 	a := Bootstrap(t, Options{Name: "a", Voters: 1, Federation: []string{"--open-registration"}})
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)
-	out, third := filepath.Join(a.Dir, "b"), filepath.Join(a.Dir, "third.json")
-	second := filepath.Join(out, "federation.json")
-	a.MustBizra("federation", "extend", a.Document, "--region", "b", "--voters", "1", "--out", out)
-	agree(t, a, second, operatorOf(a))
-	b := operator{a.Add(filepath.Join(out, "b-1")), filepath.Join(out, "operators", "b.key")}
-	b.node.Start("--join", a.Voters[0].Ready.Address)
-	b.node.AwaitReady()
+	third := filepath.Join(a.Dir, "third.json")
+	second, b := addRegion(t, a, "b")
 	awaitFinality(t, agent, workload.OpenStep("a", "with-b"), Patience, nil)
 
 	a.MustBizra("federation", "propose", "--from", second, "--remove-region", "b", "--out", third)

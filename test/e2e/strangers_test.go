@@ -119,7 +119,7 @@ func refusesAllButJoin(t *testing.T, h host.Host, n *Node) {
 	tried := 0
 	for _, rule := range p2p.Rules() {
 		id := rule.Protocol
-		if id == p2p.ProtocolJoin {
+		if id == p2p.ProtocolJoin || id == p2p.ProtocolFound { // a node with a region does not serve the second
 			continue
 		}
 		if err := useStream(t, h, n, id); !gated(err) {
