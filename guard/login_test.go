@@ -41,6 +41,7 @@ func TestAgentsCannotUseLogins(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
 				call := bash(command)
 				call.Own = own
+				call.Dir = t.TempDir()
 				found := guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
 				if got := effect.Decide(rules, found).Verdict; (got == effect.Allow) != want {
 					t.Errorf("%s: got %s, want it allowed: %v", command, got, want)

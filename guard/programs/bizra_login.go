@@ -36,7 +36,8 @@ func usesLogin(sh *shell.Shell, command string, args []string) bool {
 		return false
 	}
 
-	hasLogins := func(dir string) bool { return len(sh.Disk.Names(dir)) > 0 }
+	// Earlier parts of the command must not be able to use up the looks at the disk.
+	hasLogins := func(dir string) bool { return len(sh.Disk.Fresh().Names(dir)) > 0 }
 	return slices.ContainsFunc(sh.LoginFolders(), hasLogins)
 }
 
