@@ -356,12 +356,17 @@ func (c *checker) voters(s *client.Status) {
 		return
 	}
 
+	// For a server, [page.Problems] has this warning already.
+	if !p2p.OnLoopback(s.Addresses) {
+		return
+	}
+
 	which := "its only voter"
 	if n == 2 {
 		which = "one of its 2 voters"
 	}
 	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
-		"Add voters until it has three: `bizra region promote --help`.")
+		"Add voters until it has three: `bizra invite voter`.")
 }
 
 func problemState(p page.Problem) string {
