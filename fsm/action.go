@@ -54,8 +54,7 @@ type parsedAction struct {
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
 	erase    Erasure
 	memory   memory.Store
-	forget   string // id of a memory
-	member   membership
+	forget   string         // id of a memory
 	access   *grant.Request // nil for other actions
 	child    childAction
 	elevated pattern.Pattern
@@ -127,10 +126,6 @@ func handlerOf(name string) handler {
 		return handler{(*parsedAction).readRevoke, (*Machine).applyRevoke}
 	case action.TextErase:
 		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
-	case action.MemberInvite:
-		return handler{(*parsedAction).readInvite, (*Machine).inviteMember}
-	case action.MemberJoin:
-		return handler{(*parsedAction).readJoin, (*Machine).joinMember}
 	case action.AccessInvite:
 		return handler{(*parsedAction).readAccess, (*Machine).invite}
 	case action.AccessJoin:

@@ -25,8 +25,8 @@ const (
 
 func callID(n int) string { return strings.Repeat(fmt.Sprintf("%02x", n), 32) }
 
-// grant is payload.data of an approval of a call that discards edits.
-func grant(agent string, call int, until int64, once bool) map[string]any {
+// approvalData is payload.data of an approval of a call that discards edits.
+func approvalData(agent string, call int, until int64, once bool) map[string]any {
 	return map[string]any{
 		"region":   "a",
 		"agent_id": agent,
@@ -74,29 +74,29 @@ func TestWhoMayApprove(t *testing.T) {
 		reason string
 	}{
 		"an agent that is not an approver": {
-			alice, grant("boss", 1, until, true), pci.RejectRoleViolation, "no-approver",
+			alice, approvalData("boss", 1, until, true), pci.RejectRoleViolation, "no-approver",
 		},
 		"itself": {
-			boss, grant("boss", 1, until, true), pci.RejectRoleViolation, "approves-itself",
+			boss, approvalData("boss", 1, until, true), pci.RejectRoleViolation, "approves-itself",
 		},
 		"another owner's agent": {
-			other, grant("alice", 1, until, true), pci.RejectRoleViolation, "approves-another-owner",
+			other, approvalData("alice", 1, until, true), pci.RejectRoleViolation, "approves-another-owner",
 		},
 		"nobody's call": {
-			boss, grant("nobody", 1, until, true), pci.RejectInvariantFailed, "agent-unknown",
+			boss, approvalData("nobody", 1, until, true), pci.RejectInvariantFailed, "agent-unknown",
 		},
 		"one that is revoked": {
-			boss, grant("gone", 1, until, true), pci.RejectInvariantFailed, "agent-revoked",
+			boss, approvalData("gone", 1, until, true), pci.RejectInvariantFailed, "agent-revoked",
 		},
 		"until now": {
-			boss, grant("alice", 1, r.now, true), pci.RejectInvariantFailed, "approval-until-out-of-range",
+			boss, approvalData("alice", 1, r.now, true), pci.RejectInvariantFailed, "approval-until-out-of-range",
 		},
 		"for too long": {
-			boss, grant("alice", 1, r.now+fsm.ApprovalMillisMax+1, true), pci.RejectInvariantFailed,
+			boss, approvalData("alice", 1, r.now+fsm.ApprovalMillisMax+1, true), pci.RejectInvariantFailed,
 			"approval-until-out-of-range",
 		},
 		"without effects": {
-			boss, without(grant("alice", 1, until, true), "effects"), pci.RejectSchema, "",
+			boss, without(approvalData("alice", 1, until, true), "effects"), pci.RejectSchema, "",
 		},
 		"capital digits": {
 			boss,
@@ -111,9 +111,9 @@ func TestWhoMayApprove(t *testing.T) {
 			pci.RejectSchema, "",
 		},
 		"an approver of its owner": {
-			boss, grant("alice", 2, r.now+fsm.ApprovalMillisMax, true), pci.Success, "",
+			boss, approvalData("alice", 2, r.now+fsm.ApprovalMillisMax, true), pci.Success, "",
 		},
-		"an operator": {operator, grant("other", 2, until, true), pci.Success, ""},
+		"an operator": {operator, approvalData("other", 2, until, true), pci.Success, ""},
 	} {
 		rec := r.submit(c.by.Sign("approval.grant", c.data, ""))[0]
 		if rec.Code != c.code || c.reason != "" && rec.Reason != c.reason || c.reason != "" && strings.Contains(rec.Message(), "Detail:") {
@@ -143,8 +143,8 @@ func TestApprovalIsUsed(t *testing.T) {
 	}
 	refused(discard(alice, "s", head, ""), "approval-needed")
 	refused(discard(alice, "s", head, callID(1)), "approval-unknown")
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 2, r.now+minute, false), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 2, r.now+minute, false), ""))
 	refused(discard(bob, "b", r.walk(bob, "b", "active").Head, callID(1)), "approval-unknown") // it is alice's
 	branch := effect.Effect{Does: "delete", What: "edits", Where: "home"}
 	refused(alice.Sign("session.transition", computing("s", []effect.Effect{branch}, "approval", callID(1)), head), "approval-differs")
@@ -163,9 +163,9 @@ func TestApprovalIsUsed(t *testing.T) {
 
 	// A client that got no answer may sign the same approval again. That does not make it usable again; a new approval
 	// does.
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
 	refused(discard(alice, "t", next, callID(1)), "approval-spent")
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute+1, true), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute+1, true), ""))
 	r.want(pci.Success, discard(alice, "t", next, callID(1)))
 
 	// Until it expires, it may be used many times.
@@ -198,7 +198,7 @@ func TestApprovalEnds(t *testing.T) {
 		}
 	}
 	for call := 1; call <= 3; call++ {
-		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", call, r.now+oneDay, call == 2), ""))
+		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", call, r.now+oneDay, call == 2), ""))
 	}
 	wantReason(t, r.want(pci.RejectRoleViolation, bob.Sign("approval.end", end(1), "")), "no-approver")
 	wantReason(t, r.want(pci.RejectRoleViolation, other.Sign("approval.end", end(1), "")), "approves-another-owner")
@@ -208,12 +208,12 @@ func TestApprovalEnds(t *testing.T) {
 		r.want(pci.Success, alice.Sign("approval.end", end(call), ""))
 	}
 	r.want(pci.Success, boss.Sign("approval.end", end(2), ""))
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+oneDay, false), "")) // a late repetition of the grant
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+oneDay, false), "")) // a late repetition of the grant
 	use(pci.RejectFateViolation, 1, "approval-spent")
 	use(pci.RejectFateViolation, 2, "approval-spent")
 	use(pci.Success, 3, "")
 
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+oneDay+1, false), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+oneDay+1, false), ""))
 	use(pci.Success, 1, "")
 	r.operator().do(pci.Success, "agent.revoke", map[string]any{"region": "a", "agent_id": "boss"})
 	use(pci.RejectFateViolation, 1, "approval-expired")
@@ -224,12 +224,12 @@ func TestApprovalsAreBounded(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	for i := range fsm.ApprovalsMax {
-		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", i, r.now+oneDay, true), ""))
+		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", i, r.now+oneDay, true), ""))
 	}
 
 	r.want(pci.Success, discard(alice, "s", r.walk(alice, "s", "active").Head, callID(3)))
 	for i, gone := range []int{3, 0, 1} {
-		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 100+i, r.now+oneDay, true), ""))
+		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 100+i, r.now+oneDay, true), ""))
 		list, err := r.view().Approvals("alice")
 		if err != nil || len(list) != fsm.ApprovalsMax || slices.ContainsFunc(list, func(p fsm.Approval) bool { return fmt.Sprintf("%x", p.Call) == callID(gone) }) {
 			t.Fatalf("grant %d leaves %d approvals, call %d among them, or %v; want %d without it",
@@ -249,7 +249,7 @@ func TestApprovalIsSpentOnce(t *testing.T) {
 		calls := rapid.IntRange(1, 3).Draw(rt, "calls")
 		var sent []*pci.Envelope
 		for call := range calls {
-			r.want(pci.Success, boss.Sign("approval.grant", grant("alice", call, r.now+oneDay, true), ""))
+			r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", call, r.now+oneDay, true), ""))
 			for try := range 3 {
 				id := fmt.Sprintf("s%d-%d", call, try)
 				sent = append(sent, discard(alice, id, r.walk(alice, id, "active").Head, callID(call)))
@@ -360,7 +360,7 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 
 	wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standingApproval("alice", 99, "edits"), "")), "approval-limit-reached")
 	for i := range fsm.ApprovalsMax + 1 {
-		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 100+i, r.now+minute, true), ""))
+		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 100+i, r.now+minute, true), ""))
 	}
 
 	list, err := r.view().Approvals("alice")
@@ -432,7 +432,7 @@ func TestApprovalsEndWithTheirKeys(t *testing.T) {
 	}
 	grants := map[string]map[string]any{
 		"standing":  standingApproval("alice", 1, "edits"),
-		"for a day": grant("alice", 1, start+oneDay, false),
+		"for a day": approvalData("alice", 1, start+oneDay, false),
 	}
 
 	for name, c := range cases {
@@ -503,7 +503,7 @@ func TestANamedApprovalIsAlwaysChecked(t *testing.T) {
 	wantReason(t, r.useApproval(alice, runsCode), "approval-unknown")
 	wantReason(t, r.useApproval(alice), "approval-unknown")
 
-	once := grant("alice", 1, r.now+minute, true)
+	once := approvalData("alice", 1, r.now+minute, true)
 	for _, forOtherEffects := range []map[string]any{standingApproval("alice", 1, "edits"), once} {
 		r.want(pci.Success, boss.Sign("approval.grant", forOtherEffects, ""))
 		wantReason(t, r.useApproval(alice, runsCode), "approval-differs")

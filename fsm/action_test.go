@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/pci"
 )
@@ -34,7 +35,19 @@ func validData() []actionData {
 	}
 
 	child, _ := fsm.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
+	doc := fsmtest.New(1, 3).Document
+	access := func(name string, optional members) actionData {
+		return actionData{name, accessData(doc, name, "node", grant.Member), optional}
+	}
+
 	return []actionData{
+		access("access.grant", cosigners),
+		access("access.invite", members{"owner": "o", "max": 2, "reusable": false, "valid_ms": 1, "hold_ms": 1}),
+		access("access.join", members{"label": "l", "addresses": []any{"/ip4/127.0.0.1/tcp/4001"}}),
+		access("access.register", nil),
+		access("access.release", nil),
+		access("access.renew", nil),
+		access("access.revoke", cosigners),
 		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true}},
 		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
 		{"approval.end", members{"region": "a", "agent_id": "alice", "call": hash}, nil},
@@ -74,8 +87,6 @@ func validData() []actionData {
 		{"market.pay", members{"region": "a", "to": "o", "amount_micro": 1}, nil},
 		{"market.reassess", members{"region": "a", "license": 1, "price_micro": 1}, nil},
 		{"market.release", members{"region": "a", "license": 1}, nil},
-		{"member.invite", members{"region": "a", "token": hexKey("t"), "digest": hash, "until": start + 1000}, nil},
-		{"member.join", members{"region": "a", "node": hexKey("n"), "node_signature": hash + hash}, nil},
 		{"memory.forget", members{"region": "a", "memory": hash}, nil},
 		{
 			"memory.store", note("person", "x"),

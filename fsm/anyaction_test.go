@@ -1,7 +1,6 @@
 package fsm_test
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -9,8 +8,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/pci"
 )
 
 // actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
@@ -21,7 +23,7 @@ func (c *chooser) actions(known []string) []string {
 	}
 	more := rapid.SliceOfN(rapid.SampledFrom(frequent), 15, 15).Draw(c.rt, "more actions")
 
-	first := []string{"session.open", "memory.store", "member.invite", "member.join", "\x00"}
+	first := []string{"session.open", "memory.store", "access.invite", "access.join", "\x00"}
 	return append(first, rapid.Permutation(slices.Concat(more, known)).Draw(c.rt, "actions")...)
 }
 
@@ -34,10 +36,14 @@ func (c *chooser) sender(actionName string) *fsmtest.Sender {
 		return c.senders[len(c.senders)-1]
 	case strings.HasPrefix(actionName, "child."):
 		return c.child.as("a")
-	case actionName == action.MemberJoin:
-		token := c.r.fed.Keyholder(fsmtest.Key("token"), c.r.now)
-		token.AgentID = fmt.Sprintf("token-%.8x", token.Key.Public())
-		return token
+	case action.AccessFamily.Has(actionName):
+		key := fsmtest.Key("node")
+		if actionName == action.AccessJoin {
+			key = fsmtest.Key("line")
+		}
+		signer := c.r.fed.Keyholder(key, c.r.now)
+		signer.AgentID = grant.SenderID(key.Public())
+		return signer
 	}
 	return c.senders[0]
 }
@@ -53,19 +59,41 @@ func (c *chooser) memoryData(actionName string) map[string]any {
 	return note(scope, c.text(4096), rapid.SampledFrom(options).Draw(c.rt, "option")...)
 }
 
-func (c *chooser) memberData(actionName string) map[string]any {
-	token := fsmtest.Key("token").Public()
-	if actionName == action.MemberInvite {
-		digest := fmt.Sprintf("%x", c.r.fed.Document.Digest())
-		return inMarket("token", fmt.Sprintf("%x", token), "digest", digest, "until", c.count())
+// accessData returns valid data of an access action, for a holder with this label and role.
+func accessData(d *federation.Document, actionName, label string, role grant.Role) map[string]any {
+	line := publicKey("line")
+
+	var draft pci.Draft
+	switch actionName {
+	case action.AccessInvite:
+		return grant.Invite{Name: "n", Role: role, Key: line}.Data(d, "a")
+	case action.AccessGrant:
+		return grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: publicKey(label)}}}.Data(d, "a")
+	case action.AccessRevoke:
+		return grant.RevokeData(d, "a", grant.Ref{Name: "n", Key: line})
+	case action.AccessJoin:
+		draft, _ = grant.JoinDraft(d, "a", line, grant.Newcomer{Role: role, Key: fsmtest.Key(label)})
+	case action.AccessRegister:
+		draft, _ = grant.RegisterDraft(d, "a", publicKey("node"), "n.agent", fsmtest.Key(label))
+	default:
+		draft, _ = grant.RenewDraft(d, "a", publicKey(label))
 	}
 
-	node := fsmtest.Key(rapid.SampledFrom([]string{"node", "token", "agent-alice", "a-1"}).Draw(c.rt, "node"))
-	draft, err := fsm.JoinDraft(c.r.fed.Document, "a", token, node)
-	if err != nil {
-		c.rt.Fatal(err)
+	data := map[string]any{}
+	for _, field := range draft.Data.Fields() {
+		data[field.Name] = field.Value
 	}
-	return inMarket("node", draft.Data.At("node"), "node_signature", draft.Data.At("node_signature"))
+	return data
+}
+
+func (c *chooser) accessData(actionName string) map[string]any {
+	label := rapid.SampledFrom([]string{"node", "node", "other", "line", "agent-alice", "a-1"}).Draw(c.rt, "holder")
+	role := rapid.SampledFrom([]grant.Role{grant.Laptop, grant.Agent}).Draw(c.rt, "role")
+	data := accessData(c.r.fed.Document, actionName, label, role)
+	if actionName == action.AccessInvite {
+		data["reusable"] = role == grant.Agent
+	}
+	return data
 }
 
 func (c *chooser) childData(actionName string) (data map[string]any) {

@@ -238,8 +238,8 @@ func (c *chooser) data(action string) map[string]any {
 		return inMarket("to", c.text(256), "amount_micro", c.count())
 	case "memory.store", "memory.forget":
 		return c.memoryData(action)
-	case "member.invite", "member.join":
-		return c.memberData(action)
+	case "access.invite", "access.join", "access.grant", "access.revoke", "access.renew", "access.release", "access.register":
+		return c.accessData(action)
 	case "child.register", "child.remove", "child.anchor", "child.adopt", "child.report":
 		return c.childData(action)
 	default:

@@ -256,7 +256,7 @@ func TestViaNeverPassesComputingOrFailed(t *testing.T) {
 func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, r.now+minute, true), ""))
 	approved := func() map[string]any { return computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)) }
 	c := openChain(alice).calls(1).step(approved()).step(to("s", "validated"))
 	r.wantTally(tally{missed: 2}, c.envs[3:]...) // this must not spend it

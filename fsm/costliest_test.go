@@ -170,7 +170,7 @@ func costliest() []worst {
 		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			approver := r.owned(strings.Repeat("o", 256-len(id))+id, "acme", true)
 			next := func(call int) *pci.Envelope {
-				return approver.Sign("approval.grant", grant(a.AgentID, call, r.now+oneDay, true), "", fresh(id, call))
+				return approver.Sign("approval.grant", approvalData(a.AgentID, call, r.now+oneDay, true), "", fresh(id, call))
 			}
 			for i := range fsm.ApprovalsMax {
 				r.want(pci.Success, next(i))

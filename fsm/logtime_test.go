@@ -95,7 +95,7 @@ func TestAnApprovalEndsByTheClocks(t *testing.T) {
 	r.setClocks(right+oneHour, alice, boss)
 	r.want(pci.Success, alice.Sign("session.open", open("ahead"), ""))
 	r.setClocks(right, alice, boss)
-	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, right+10*minute, false), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 1, right+10*minute, false), ""))
 	step := func(id string, code pci.Code) {
 		t.Helper()
 		r.want(code, discard(alice, id, r.walk(alice, id, "active").Head, callID(1)))

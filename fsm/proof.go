@@ -273,12 +273,11 @@ type sender struct {
 	operator bool
 	agent    Agent
 	newcomer bool         // not registered yet, and registration is open
-	token    *Token       // set if a join token has signed
 	grant    *grant.Grant // set if an invitation or a holder has signed an access.* action
 	child    *childSender // set if the agent is a region of a child
 }
 
-func (s *sender) isAgent() bool { return !s.operator && s.grant == nil && s.token == nil }
+func (s *sender) isAgent() bool { return !s.operator && s.grant == nil }
 
 // checkID denies an operator who signs under another id than that of the key, and anybody else who signs under an
 // operator's id.
@@ -357,9 +356,6 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	}
 	if act.byChild() || isChildAgent(env.Sender.AgentID) {
 		return m.findChild(eval)
-	}
-	if act.senders == action.JoinTokens {
-		return m.findToken(eval)
 	}
 
 	recovers := act.changesRegion() && m.region.IsRecoveryKey(key)

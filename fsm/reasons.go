@@ -50,8 +50,6 @@ const (
 	reasonSelfRegistered = "self-registered"
 
 	reasonInvitationQuota = "invitation-quota" // of a denial without an entry
-	reasonTokenExists     = "token-exists"
-	reasonDocumentDiffers = "document-differs"
 
 	reasonMemoryUnknown  = "memory-unknown"
 	reasonMemoryExists   = "memory-exists"
@@ -122,10 +120,7 @@ var sentences = map[string]string{
 		"make a new node key, since an old one never votes again.",
 	reasonVotersFull: fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.",
 		votersMax),
-	reasonLastVoter:   "The last voter cannot be removed; add another first.",
-	reasonTokenExists: "The region knows this join token already; make a new one with `bizra federation invite`.",
-	reasonDocumentDiffers: "data.digest is not the digest of the federation document in force; " +
-		"`bizra status` shows it.",
+	reasonLastVoter: "The last voter cannot be removed; add another first.",
 	reasonEffects: "A step into computing must say in data.effects what it does, unless its operation_type is read; " +
 		"an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
 	reasonEffectsState: "The rules judge only steps into computing, " +

@@ -47,7 +47,6 @@ const (
 	stateLimit    = "limit/"    // ‖ public key
 	stateVoters   = "voters"
 	stateSpent    = "spent/" // ‖ node key of a removed voter: index of the entry that removed it
-	stateToken    = "token/" // ‖ public key of a join token
 	stateRecovery = "recovery"
 	stateChoice   = "choice"
 	stateReport   = "report"

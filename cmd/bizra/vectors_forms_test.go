@@ -535,11 +535,19 @@ func (f *forger) spellings() {
 	f.add("a previous document of zeros", "document", first, b, `"regions":[`, `"previous":`+zeros+`,"regions":[`)
 	for which, d := range b.Documents {
 		text := string(d.Document)
-		for _, c := range [][2]string{{"former_log_keys", "[]"}, {"market", "null"}, {"recovery_key", zeros}} {
+		for _, c := range [][2]string{{"former_log_keys", "[]"}, {"logins", "[]"}, {"market", "null"}, {"recovery_key", zeros}} {
 			f.add(fmt.Sprintf("an empty %s is added to version %d", c[0], which+1), "document", first, b,
 				text, f.edit(text, `"log_key":`, fmt.Sprintf(`%q:%s,"log_key":`, c[0], c[1])))
 		}
 	}
+
+	first = fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Logins = []federation.Login{{Operator: region.Operators[0], Key: fsmtest.Key("login").Public()}}
+	})
+	second = first.Next(fsmtest.Stricter)
+	b = f.step(second, firstDocument(first), adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts()))
+	f.add("documents with a login", "", first, b)
 
 	first = fsmtest.New(4, 1, fsmtest.Open, fsmtest.Market, func(d *federation.Document) {
 		clear(d.Regions[0].Market.UnitPrice[:])

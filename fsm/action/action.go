@@ -28,8 +28,6 @@ const (
 	AgentRegister     = "agent.register"
 	AgentRevoke       = "agent.revoke"
 	TextErase         = "text.erase"
-	MemberInvite      = "member.invite"
-	MemberJoin        = "member.join"
 	AccessInvite      = "access.invite"
 	AccessJoin        = "access.join"
 	AccessGrant       = "access.grant"
@@ -71,7 +69,6 @@ const (
 	Agents    Senders = iota + 1
 	Operators         // of the region
 	AgentsAndOperators
-	JoinTokens  // that an operator has announced with [MemberInvite]
 	Invitations // that an operator has recorded with [AccessInvite]
 	Holders     // keys that an invitation has admitted
 	Children    // the regions of a child federation
@@ -195,14 +192,6 @@ var table = []Info{
 			Object:     "texts beside the ledger",
 			BeforeName: "texts beside the ledger, those of",
 		},
-	},
-	{
-		Name: MemberInvite, Senders: Operators,
-		Words: Words{Do: "invite", Did: "invited", Object: "members"},
-	},
-	{
-		Name: MemberJoin, Senders: JoinTokens,
-		Words: Words{Do: "join", Did: "joined", Object: "the region as a member"},
 	},
 	{
 		Name: AccessInvite, Senders: Operators,

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
@@ -127,15 +126,6 @@ func Erase(e Erasure) Action {
 		a.Data["texts"] = e.Texts
 	}
 	return a
-}
-
-// InviteMember announces a join token by its public key. One node that trusts the document may use it, and is then a
-// member until the given time.
-func InviteMember(token federation.Key, d *federation.Document, until time.Time) Action {
-	return Action{
-		Name: action.MemberInvite,
-		Data: map[string]any{"token": token.String(), "digest": digestOf(d), "until": until.UnixMilli()},
-	}
 }
 
 // Pay pays millionths of a credit to an owner. An operator pays from the treasury, and an agent from the credits of its

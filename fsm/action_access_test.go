@@ -1,0 +1,320 @@
+package fsm_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+func (h *gatehouse) ref(name string) grant.Ref {
+	h.t.Helper()
+	g, err := h.view().Grant(name)
+	if err != nil {
+		h.t.Fatal(err)
+	}
+	return grant.Ref{Name: name, Key: g.Key}
+}
+
+func (h *gatehouse) grants(batch grant.Batch, signers ...string) *pci.Envelope {
+	return h.operates(action.AccessGrant, batch.Data(h.fed.Document, "a"), signers...)
+}
+
+func (h *gatehouse) adds(item grant.Item, signers ...string) *pci.Envelope {
+	return h.grants(grant.Batch{Add: []grant.Item{item}}, signers...)
+}
+
+func (h *gatehouse) accepts(name string, signers ...string) *pci.Envelope {
+	return h.grants(grant.Batch{Accept: []grant.Ref{h.ref(name)}}, signers...)
+}
+
+func (h *gatehouse) revokes(name string, signers ...string) *pci.Envelope {
+	return h.operates(action.AccessRevoke, grant.RevokeData(h.fed.Document, "a", h.ref(name)), signers...)
+}
+
+func (h *gatehouse) changesVoter(op, label string, signers ...string) *pci.Envelope {
+	data := inMarket("op", op, "node", hexKey(label))
+	if op == fsm.VoterAdd {
+		data["name"] = label
+	}
+	return h.operates(action.RegionVoter, data, signers...)
+}
+
+// denied wants a denial with an entry that changes no grant.
+func (h *gatehouse) denied(proof *pci.Envelope, reason string) {
+	h.t.Helper()
+	version := h.view().AccessVersion()
+	rec := h.submit(proof)[0]
+	if rec.Reason != reason || !rec.HasEntry || h.view().AccessVersion() != version {
+		h.t.Errorf("%s: got %v (%s), has an entry: %t; want %s in an entry, and no change",
+			rec.Action, rec.Code, rec.Reason, rec.HasEntry, reason)
+	}
+}
+
+// setOperators adopts a document with these operators.
+func (h *gatehouse) setOperators(signer string, labels ...string) {
+	h.t.Helper()
+	next := h.fed.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = nil
+		for _, label := range labels {
+			d.Regions[0].Operators = append(d.Regions[0].Operators, publicKey(label))
+		}
+		slices.SortFunc(d.Regions[0].Operators, federation.Key.Compare)
+	})
+
+	proof := h.operates(action.FederationAdopt, next.Adopts(), signer)
+	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
+		h.t.Fatalf("adopt the operators %v: %s", labels, rec.Message())
+	}
+	h.fed = next
+}
+
+func withLogin(d *federation.Document) {
+	d.Regions[0].Logins = []federation.Login{{Operator: publicKey(firstOperator), Key: publicKey("login")}}
+}
+
+func TestRevokingAnInvitationEndsAllThatItAdmitted(t *testing.T) {
+	h := newGatehouse(t)
+	h.admit(grant.Laptop, "bystander")
+	h.accepted(h.invites(grant.Invite{Name: "team", Role: grant.Laptop, Max: 3}), h.joins("team", grant.Laptop, "ada"))
+	ada := grant.NameFor("team", publicKey("ada"))
+	h.accepted(h.accepts(grant.ApproverName(ada)), h.registers("ada", ada+".codex", "codex"))
+
+	h.accepted(h.works("codex"), h.joins("team", grant.Laptop, "bob"), h.revokes("team"), h.revokes("team"))
+	h.wantRole("", "ada", "bob", "ada-approver")
+	for _, label := range []string{"ada", "bob", "codex", "ada-approver"} {
+		h.turnedAway(h.works(label), "is revoked")
+	}
+	h.turnedAway(h.registers("ada", ada+".new", "new"), grant.ReasonRevoked)
+	h.accepted(h.works("bystander"))
+
+	// A thief uses an invitation while its revocation is on the way.
+	h.accepted(h.invites(grant.Invite{Name: "once", Role: grant.Reader}))
+	h.accepted(h.joins("once", grant.Reader, "thief"), h.revokes("once"))
+	h.wantRole("", "thief")
+}
+
+func TestANameIsFreeOnceNothingDependsOnIt(t *testing.T) {
+	h := newGatehouse(t)
+	h.admit(grant.Laptop, "ada")
+	h.accepted(
+		h.invites(grant.Invite{Name: "unused", Role: grant.Member}),
+		h.invites(grant.Invite{Name: "held", Role: grant.Member, Max: 2}),
+		h.joins("held", grant.Member, "node"),
+	)
+	again := func(name string) *pci.Envelope {
+		return h.invites(grant.Invite{Name: name, Role: grant.Laptop, Key: publicKey("line-new-" + name)})
+	}
+
+	h.denied(again("unused"), grant.ReasonNameTaken)
+	h.now += grant.ValidMillis
+	h.accepted(again("unused"), again("unused"))
+	h.denied(again("held"), grant.ReasonNameTaken)
+	h.denied(again("ada"), grant.ReasonNameTaken)
+
+	h.accepted(h.revokes("ada"), again("ada"), h.joins("new-ada", grant.Laptop, "replacement"))
+	h.accepted(h.works("replacement"))
+	h.wantRole("", "ada")
+}
+
+func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
+	h := newGatehouse(t)
+	token := grant.Item{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret"), ValidMillis: minute}
+	h.denied(h.grants(grant.Batch{Add: []grant.Item{token, {Role: grant.Member, Key: publicKey("a-1")}}}), "key-taken")
+	if g, err := h.view().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("a denied batch left %+v, %v; want nothing", g, err)
+	}
+
+	h.accepted(h.adds(token), h.adds(token))
+	g, err := h.view().GrantByToken("secret")
+	if err != nil || g.RoleAt(h.now+minute-1) != grant.Reader || g.RoleAt(h.now+minute) != "" {
+		t.Errorf("the token is %+v, %v; want a reader for a minute", g, err)
+	}
+	if g, err := h.view().GrantByKey(token.Key); !errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("the token's hash, as a key, holds %+v, %v; want nothing", g, err)
+	}
+}
+
+func TestOpenGrantsAreLimited(t *testing.T) {
+	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
+	items := make([]grant.Item, grant.OpenMax+1)
+	for i := range items {
+		name := fmt.Sprint("m", i)
+		items[i] = grant.Item{Name: name, Role: grant.Member, Key: grant.HashToken(name)}
+	}
+
+	h.turnedAway(h.grants(grant.Batch{Add: items[:grant.BatchMax+1]}), "add")
+	for batch := range slices.Chunk(items[1:], grant.BatchMax) {
+		h.accepted(h.grants(grant.Batch{Add: batch}))
+	}
+	h.denied(h.adds(items[0]), grant.ReasonFull)
+	h.accepted(h.revokes("m1"), h.adds(items[0]))
+}
+
+func TestAVotersGrantFollowsItsVote(t *testing.T) {
+	h := newGatehouse(t)
+	h.admit(grant.Reader, "reader")
+	h.admit(grant.Voter, "refused")
+	h.admit(grant.Voter, "server")
+	h.accepted(h.invites(pods(grant.Member, 1)), h.joins("pods", grant.Member, "pod"), h.revokes("refused"))
+	h.denied(h.changesVoter(fsm.VoterAdd, "refused"), grant.ReasonRevoked)
+	h.denied(h.changesVoter(fsm.VoterAdd, "reader"), "key-taken")
+	h.denied(h.changesVoter(fsm.VoterAdd, "line-pods"), "key-taken")
+
+	h.accepted(h.changesVoter(fsm.VoterAdd, "server"), h.changesVoter(fsm.VoterAdd, "pod"), h.revokes("pods"))
+	h.denied(h.revokes("server"), grant.ReasonVotes)
+	h.setOperators(firstOperator, "successor")
+	h.now += grant.LeaseMillis
+	h.wantRole(grant.Voter, "server", "pod")
+
+	h.accepted(h.changesVoter(fsm.VoterRemove, "server", "successor"))
+	h.wantRole("", "server")
+}
+
+func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
+	h := newGatehouse(t)
+	h.admit(grant.Operator, "a") // brings the key of the present operator, which may be stolen
+	h.accepted(
+		h.invites(grant.Invite{Name: "people", Role: grant.Operator, Max: 2}),
+		h.joins("people", grant.Operator, "bob"), h.joins("people", grant.Operator, "eve"),
+		h.invites(grant.Invite{Name: "regions", Role: grant.Region, Max: 2}),
+		h.joins("regions", grant.Region, "b"), h.joins("regions", grant.Region, "c"),
+	)
+	h.denied(h.accepts(grant.NameFor("people", publicKey("bob"))), grant.ReasonByDocument)
+	h.denied(h.accepts("b"), grant.ReasonByDocument)
+
+	h.setOperators(firstOperator, firstOperator, "bob-operator")
+	h.wantRole("", "a", "eve")
+	h.accepted(h.revokes("people"))
+	h.wantRole(grant.Operator, "bob")
+
+	h.adopt(h.fed.Next(func(d *federation.Document) {
+		joins := fsmtest.New(2, 1).Document.Regions[1]
+		joins.Generation = d.Version
+		d.Regions = append(d.Regions, joins)
+	}))
+	for name, want := range map[string]grant.State{"b": grant.Active, "c": grant.Waiting} {
+		if g, err := h.view().Grant(name); err != nil || g.State != want || g.RoleAt(h.now) != "" {
+			t.Errorf("after region b has joined, %s is %+v, %v; want %s, without a role", name, g, err, want)
+		}
+	}
+	h.denied(h.revokes("b"), grant.ReasonByDocument)
+}
+
+func TestGrantsEndWithTheirOperator(t *testing.T) {
+	h := newGatehouse(t, withLogin)
+	h.wantRole(grant.Operator, "login")
+	h.admit(grant.Member, "node")
+	h.admit(grant.Member, "revoked")
+	h.admit(grant.Laptop, "ada")
+	h.accepted(h.invites(pods(grant.Member, 1)), h.revokes("revoked"), h.accepts("ada.approver"))
+
+	h.setOperators(firstOperator, "successor")
+	h.turnedAway(h.works("ada"), grant.ReasonOrphaned)
+	h.turnedAway(h.joins("pods", grant.Member, "pod"), grant.ReasonInvitationOrphaned)
+
+	// They stay ended if the operator returns.
+	h.setOperators("successor", "successor", firstOperator)
+	h.wantRole("", "login", "node", "ada", "ada-approver")
+
+	h.accepted(h.accepts("ada", "successor"), h.works("ada"))
+	h.wantRole(grant.Approver, "ada-approver")
+	h.wantRole("", "node")
+
+	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "successor"), h.joins("pods", grant.Member, "pod"))
+	h.setOperators("successor", "successor")
+	h.wantRole(grant.Member, "node", "pod")
+	h.wantRole("", "login", "revoked")
+}
+
+func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
+	const few = "operators-too-few"
+	h := newGatehouse(t, fsmtest.TwoOperators, withLogin)
+	for _, kind := range []grant.Kind{grant.KindKey, grant.KindToken} {
+		item := grant.Item{Name: string(kind), Kind: kind, Role: grant.Operator, Key: publicKey(string(kind))}
+		h.denied(h.adds(item), few)
+		h.accepted(h.adds(item, firstOperator, "a-bob"))
+	}
+
+	h.admit(grant.Operator, "a")
+	h.denied(h.accepts("a"), few)
+	h.accepted(h.accepts("a", "a-eve", "a-bob"))
+
+	seeded := outcome.OperatorID(publicKey(firstOperator))
+	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "a-eve"))
+	for _, name := range []string{"key", "token", "a", seeded} {
+		h.denied(h.revokes(name, "a-eve"), few)
+		h.denied(h.adds(grant.Item{Name: name, Role: grant.Member, Key: publicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)
+	}
+
+	invitation := grant.RevokeData(h.fed.Document, "a", grant.Ref{Name: "a", Key: publicKey("line-a")})
+	h.accepted(h.operates(action.AccessRevoke, invitation, "a-eve"))
+	h.wantRole(grant.Operator, "key", "a", "login")
+
+	h.accepted(h.revokes("a"), h.revokes(seeded, "a-eve", "a-bob"))
+	h.wantRole("", "a", "login")
+}
+
+func TestAccessProofsAreForOneLedger(t *testing.T) {
+	h := newGatehouse(t)
+	invite := h.invites(pods(grant.Member, 1))
+	join := h.joins("pods", grant.Member, "pod")
+
+	for _, change := range []func(*federation.Document){
+		func(d *federation.Document) { d.Name = "twin" },
+		func(d *federation.Document) { d.Regions[0].LogKey = publicKey("another log") },
+	} {
+		twin := newGatehouse(t, change)
+		twin.turnedAway(invite, grant.ReasonLedger)
+		twin.accepted(twin.invites(pods(grant.Member, 1)))
+		twin.turnedAway(join, grant.ReasonLedger)
+	}
+
+	elsewhere := grant.Invite{Role: grant.Member, Key: publicKey("line")}.Data(h.fed.Document, "b")
+	h.turnedAway(h.operates(action.AccessInvite, elsewhere), "was sent to region")
+	h.accepted(invite, join)
+}
+
+func TestARecoveryClosesAllInvitations(t *testing.T) {
+	h := newGatehouse(t)
+	h.accepted(h.invites(pods(grant.Member, 2)), h.joins("pods", grant.Member, "pod"))
+	lost := h.invites(grant.Invite{Name: "lost", Role: grant.Reader})
+
+	next := nextGeneration(h.fed)
+	proof := h.recovers(next, publicKey("a-1"), func(map[string]any) {})
+	if rec := h.offer(proof, next.Document.Canonical()); !rec.Accepted() {
+		t.Fatalf("recover: %s", rec.Message())
+	}
+	h.fed = next
+
+	h.turnedAway(lost, grant.ReasonLedger)
+	h.turnedAway(h.joins("pods", grant.Member, "new"), grant.ReasonInvitationClosed)
+	h.wantRole(grant.Member, "pod")
+	h.accepted(h.revokes("pods"))
+	h.wantRole("", "pod")
+}
+
+func TestInvitationsThatAreMalformed(t *testing.T) {
+	h := newGatehouse(t)
+	for says, invite := range map[string]grant.Invite{
+		"can be reusable":   {Role: grant.Voter, Reusable: true},
+		"data.max":          {Role: grant.Member, Max: grant.HoldersMax + 1},
+		"ten years":         {Role: grant.Member, ValidMillis: grant.DurationMillisMax + 1},
+		"hold_ms":           {Role: grant.Operator, HoldMillis: 1},
+		"must be one of":    {Role: grant.Approver},
+		"lower-case":        {Role: grant.Laptop, Name: "ada.codex"},
+		"the word operator": {Role: grant.Agent, Name: "operator"},
+		"data.owner":        {Role: grant.Agent, Owner: "a\nb"},
+	} {
+		h.turnedAway(h.invites(invite), says)
+	}
+	h.turnedAway(h.adds(grant.Item{Role: grant.Member}), "not all zero")
+}
