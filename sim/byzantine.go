@@ -109,9 +109,14 @@ func (l *ByzantineRegion) tellFrom(
 		if n.Running() == nil {
 			continue
 		}
+
+		n.identity.Lock()
+		to := n.ID
+		n.identity.Unlock()
+
 		var response attest.Exchange
 		const bytesMax = attest.ExchangeBytesMax + 32<<10
-		callErr := p2p.CallLimit(ctx, from, n.ID, p2p.ProtocolAttest, bytesMax, request, &response)
+		callErr := p2p.CallLimit(ctx, from, to, p2p.ProtocolAttest, bytesMax, request, &response)
 		if callErr != nil {
 			err = errors.Join(err, callErr)
 			continue

@@ -52,7 +52,11 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 		var proof *pci.Envelope
 		w.byOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(w.Fed.Document)
-			proof = operator.Sign(action.FederationApprove, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
+			name := action.FederationApprove
+			if len(w.names) == 1 {
+				name = action.FederationAdopt
+			}
+			proof = operator.Sign(name, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
 		})
 		o, err := leader.Running().Adopt(t.Context(), proof.Canonical(), next.Canonical())
 		if err != nil || o.Reject != nil || !o.Receipt.Accepted() {

@@ -144,6 +144,11 @@ func (f *Fault) chooseRegions(w *World) []string {
 	}
 
 	honest := slices.DeleteFunc(slices.Clone(w.names), w.isByzantine)
+	if f.isByzantine() {
+		// Some lies found the region again, which only its bootstrap voters can do.
+		honest = slices.DeleteFunc(honest, func(region string) bool { return w.successions[region] != nil })
+	}
+
 	for _, i := range f.random.Perm(len(honest))[:min(f.regionCount(len(w.names)), len(honest))] {
 		f.regions = append(f.regions, honest[i])
 	}

@@ -62,7 +62,9 @@ type kind struct {
 
 func kinds() map[string]kind {
 	all := map[string]kind{}
-	for _, some := range []map[string]kind{nodeFaults(), linkFaults(), diskFaults(), regionFaults(), peerFaults()} {
+	for _, some := range []map[string]kind{
+		nodeFaults(), voterFaults(), linkFaults(), diskFaults(), regionFaults(), peerFaults(),
+	} {
 		maps.Copy(all, some)
 	}
 	return all

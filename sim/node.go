@@ -47,6 +47,9 @@ type Node struct {
 	dir   string
 	disk  *disk
 
+	identity sync.Mutex // guards ID and key for other goroutines than the world's
+	replaced bool       // by a machine that is no bootstrap voter
+
 	document *federation.Document // initial document in its home
 
 	host      *memnet.Host // while the node is running
@@ -92,6 +95,7 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 	cfg := node.Config{
 		Home:          n.dir,
+		Join:          n.joinAddresses(),
 		Version:       "sim",
 		HTTP:          node.HTTPDisabled,
 		API:           api.Config{Open: true}, // simulated operators use any node
@@ -179,7 +183,7 @@ func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
 		NodeKey:  n.key,
 		Document: document,
 	}
-	if n.Votes {
+	if n.Votes && !n.replaced {
 		h.Identity.Role = home.RoleVoter
 		h.Keys = voters.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
 	}

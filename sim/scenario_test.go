@@ -142,7 +142,7 @@ func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
 		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
-		"slow-disk", "clock-skew", "equivocation", "rewrite",
+		"founders", "slow-disk", "clock-skew", "equivocation", "rewrite",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
 		"soak", "day", "market", "tree", "laptops",
 	} {

@@ -335,6 +335,9 @@ func (r *run) safety(ctx context.Context) error {
 		if err := r.updateFaults(at); err != nil {
 			return err
 		}
+		if _, err := r.world.advanceSuccessions(ctx); err != nil {
+			return err
+		}
 
 		r.work.submit(ctx, at)
 		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
@@ -423,8 +426,8 @@ func (r *run) liveness(ctx context.Context) error {
 			next += time.Second
 			r.sample()
 		}
-		if !r.work.idle() {
-			return false, nil
+		if replaced, err := r.world.advanceSuccessions(ctx); !replaced || !r.work.idle() {
+			return false, err
 		}
 
 		proofs := r.work.counts()

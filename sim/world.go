@@ -41,6 +41,7 @@ type World struct {
 	leaped  atomic.Int64 // nanoseconds by which all wall clocks have leaped forward
 
 	faultsBegun int
+	successions map[string]*succession // by region; complete ones stay
 	partitions  map[string]func(from, to *Node) bool
 	impairments map[string]impairmentRule
 
@@ -65,6 +66,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		regions:     make(map[string][]*Node),
 		agents:      make(map[string]*fsmtest.Sender),
 		operators:   make(map[string]*fsmtest.Sender),
+		successions: make(map[string]*succession),
 		partitions:  make(map[string]func(from, to *Node) bool),
 		impairments: make(map[string]impairmentRule),
 	}

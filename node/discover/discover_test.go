@@ -223,6 +223,8 @@ func FuzzChanges(f *testing.F) {
 		var res response
 		if p2p.Unmarshal(text, &res) == nil {
 			finder.learn(res.Voters)
+			finder.history.firstUnseen(&res.Head)
+			res.Head.isSigned("a")
 		}
 		if finder.history.with(res.Changes).isVoter(node) {
 			t.Error("the node has become a voter")

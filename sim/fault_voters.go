@@ -1,0 +1,184 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/memnet"
+)
+
+const (
+	// replaceTimeout is short, because the workload waits while the operator's proof is under way.
+	replaceTimeout = 200 * time.Millisecond
+	replaceRetry   = 2 * time.Second
+)
+
+func voterFaults() map[string]kind {
+	return map[string]kind{
+		"replace-founders": {
+			what:  "an operator replaces one voter after the other, until no bootstrap voter is left",
+			begin: replaceFounders,
+		},
+	}
+}
+
+// succession replaces the bootstrap voters of a region. Other faults can hold it up, so it goes on after its own fault
+// has ended. Each new machine takes over the [Node] of the old one.
+type succession struct {
+	fault    *Fault
+	founders []*Node         // that are left; the first one is next
+	heir     *pci.PrivateKey // of the machine that replaces the first one; nil until that is chosen
+	retry    time.Time       // of the operator's proof
+}
+
+func replaceFounders(f *Fault, w *World) error {
+	err := fmt.Errorf("%w: no region has several bootstrap voters to replace", errNoTarget)
+	for _, region := range f.chooseRegions(w) {
+		if w.cfg.Voters == 1 || w.successions[region] != nil {
+			continue
+		}
+
+		s := &succession{fault: f}
+		for _, i := range f.random.Perm(w.cfg.Voters) {
+			s.founders = append(s.founders, w.Voters(region)[i])
+		}
+		w.successions[region] = s
+		err = nil
+	}
+	return err
+}
+
+// advanceSuccessions takes the steps that are possible now, and reports whether all successions are complete.
+func (w *World) advanceSuccessions(ctx context.Context) (complete bool, err error) {
+	complete = true
+	for _, region := range w.names {
+		if s := w.successions[region]; s != nil && len(s.founders) > 0 {
+			complete = false
+			if err := s.advance(ctx, w); err != nil {
+				return false, err
+			}
+		}
+	}
+	return complete, nil
+}
+
+func (s *succession) advance(ctx context.Context, w *World) error {
+	n := s.founders[0]
+	leader := w.Leader(n.Region)
+	switch {
+	case leader == nil:
+	case s.heir == nil:
+		return s.choose(n)
+	case n.key == s.heir:
+		if leader.hasVoter(n) {
+			n.fault.Store(nil)
+			s.founders = s.founders[1:]
+			s.heir = nil
+		}
+	case leader.lists(s.heir):
+		s.fault.effects.Add(1)
+		return n.replaceMachine(ctx, s.heir)
+	case time.Now().After(s.retry):
+		s.retry = time.Now().Add(replaceRetry)
+		ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
+		defer cancel()
+		_, _ = leader.submit(ctx, w.voterProof(fsm.VoterReplace, n, s.heir)) // the next step reads the ledger
+	}
+	return nil
+}
+
+// choose begins to replace a voter, unless another fault affects it. Every second one fails before that.
+func (s *succession) choose(n *Node) error {
+	if n.Running() == nil || !n.fault.CompareAndSwap(nil, s.fault) {
+		return nil
+	}
+
+	s.heir = fsmtest.Key(n.world.cfg.keyLabel("heir of " + n.Name()))
+	if s.fault.random.IntN(2) == 0 {
+		return n.Crash()
+	}
+	return nil
+}
+
+// voterProof returns an operator's proof that adds or removes a key, or that replaces n by it.
+func (w *World) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []byte) {
+	public := federation.Key(key.Public())
+	data := map[string]any{"region": n.Region, "op": op, "node": public.String()}
+	if op != fsm.VoterRemove {
+		data["name"] = n.Name()
+		data["addresses"] = []any{memnet.Address(public[:])}
+	}
+	if op == fsm.VoterReplace {
+		data["replaces"] = federation.Key(n.key.Public()).String()
+	}
+
+	w.byOperator(n.Region, func(operator *fsmtest.Sender) {
+		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
+	})
+	return proof
+}
+
+// lists reports whether the node's ledger has a key among its voters.
+func (n *Node) lists(key *pci.PrivateKey) (listed bool) {
+	_ = n.read(func(v *fsm.View) error { // a ledger that cannot be read lists nobody
+		all, err := v.Voters()
+		listed = slices.ContainsFunc(all, func(voter fsm.Voter) bool { return voter.NodeKey == key.Public() })
+		return err
+	})
+	return listed
+}
+
+// hasVoter reports whether another node votes in this running node's Raft, and is ready.
+func (n *Node) hasVoter(other *Node) bool {
+	configuration := raft.Configuration{Servers: n.Running().RaftStatus().Servers}
+	return slices.Contains(voters.RaftVoters(configuration), other.ID) && other.Running().NotReady() == ""
+}
+
+// replaceMachine destroys a node, and starts one with another key and an empty disk.
+func (n *Node) replaceMachine(ctx context.Context, key *pci.PrivateKey) error {
+	if n.Running() != nil {
+		if err := n.Crash(); err != nil {
+			return err
+		}
+	}
+	if err := n.wipe(); err != nil {
+		return err
+	}
+
+	n.identity.Lock()
+	n.key = key
+	n.ID = p2p.PeerID(key.Public())
+	n.identity.Unlock()
+
+	n.replaced = true
+	n.world.byID.Store(n.ID, n)
+	return n.Start(ctx)
+}
+
+// joinAddresses returns what an operator gives a node as --join. While the bootstrap voters run, it needs nothing.
+func (n *Node) joinAddresses() (addresses []string) {
+	if n.world.successions[n.Region] == nil {
+		return nil
+	}
+	for _, voter := range n.world.Voters(n.Region) {
+		addresses = append(addresses, voter.address())
+	}
+	return addresses
+}
+
+// address returns the node's multiaddr with /p2p/ID.
+func (n *Node) address() string {
+	public := n.key.Public()
+	return fmt.Sprintf("%s/p2p/%v", memnet.Address(public[:]), n.ID)
+}

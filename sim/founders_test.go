@@ -1,0 +1,255 @@
+package sim
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/discover"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+)
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// grown is a world in which region a has grown from one voter to three. It also has a member.
+type grown struct {
+	*World
+	t               *testing.T
+	founder, member *Node
+	later           []*Node
+}
+
+func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
+	t.Helper()
+	bubble(t, func(c *Config) {
+		c.Regions, c.Voters, c.Members, c.ownLedgers = regions, 1, 3, true
+	}, func(t *testing.T, w *World) {
+		a := slices.Clone(w.Nodes("a"))
+		g := &grown{World: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
+		for _, n := range g.later {
+			noError(t, refusal(g.founder.submit(t.Context(), w.voterProof(fsm.VoterAdd, n, n.key))))
+			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return g.founder.hasVoter(n) })
+		}
+		run(t, g)
+	})
+}
+
+// findLeader moves the leader of region a to the front, where the world looks for its only voter.
+func (g *grown) findLeader() {
+	g.t.Helper()
+	nodes := g.regions["a"]
+	leads := func(n *Node) bool { return n.Running() != nil && n.Running().RaftStatus().Role == "Leader" }
+	g.within(g.t, time.Minute, "a later voter to lead", func() bool { return slices.ContainsFunc(g.later, leads) })
+
+	i := slices.IndexFunc(nodes, leads)
+	nodes[0], nodes[i] = nodes[i], nodes[0]
+}
+
+func (g *grown) stopFounder() {
+	noError(g.t, g.founder.Stop())
+	g.findLeader()
+}
+
+// removeFounder also restarts the other voters, so that they keep only what they have stored.
+func (g *grown) removeFounder() {
+	noError(g.t, refusal(g.founder.submit(g.t.Context(), g.voterProof(fsm.VoterRemove, g.founder, g.founder.key))))
+	g.quiet(g.t, 10*time.Second)
+	for _, n := range append([]*Node{g.founder}, g.later...) {
+		noError(g.t, n.Stop())
+	}
+
+	noError(g.t, start(g.later))
+	g.findLeader()
+}
+
+// followsAnew starts a member with an empty disk and one node's address, and waits until it has a new entry.
+func (w *World) followsAnew(t *testing.T, member, through *Node) {
+	t.Helper()
+	noError(t, crashAndWipe(member))
+	w.cfg.configure = func(_ *Node, c *node.Config) { c.Join = []string{through.address()} }
+	noError(t, member.Start(t.Context()))
+	w.cfg.configure = nil
+
+	index := w.submit(t, member.Region, 1)
+	w.within(t, 30*time.Second, "the new member to follow", func() bool {
+		return member.Running().NotReady() == "" && member.Running().RaftStatus().Entries > index
+	})
+}
+
+func (w *World) allAttest(t *testing.T) {
+	t.Helper()
+	for _, region := range w.names {
+		w.attested(t, time.Minute, region, w.submit(t, region, 1))
+	}
+}
+
+// meetsLaptop checks that a laptop with an invitation finds a later voter.
+func (g *grown) meetsLaptop() {
+	status, err := g.Leader("a").Running().Status()
+	noError(g.t, err)
+	pin := discover.Pin{Document: g.Fed.Document.Digest()}
+	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == g.Leader("a").lists(g.founder.key) {
+		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
+	}
+
+	h, err := g.net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+	noError(g.t, err)
+	defer h.Close()
+
+	named := []peer.AddrInfo{{ID: g.later[0].ID, Addrs: g.later[0].host.Addrs()}}
+	_, err = discover.NewPinnedFinder(h, pin, "a", named).Voter(g.t.Context())
+	noError(g.t, err)
+}
+
+func TestARegionOutlivesItsFounder(t *testing.T) {
+	for name, lose := range map[string]func(*grown){"removed": (*grown).removeFounder, "down": (*grown).stopFounder} {
+		t.Run(name, func(t *testing.T) {
+			grow(t, 1, func(t *testing.T, g *grown) {
+				lose(g)
+				g.allAttest(t)
+				g.meetsLaptop()
+				g.followsAnew(t, g.member, g.later[0])
+
+				second := g.newcomer("b")
+				g.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, second) })
+				g.join(t, "b")
+				g.allAttest(t)
+
+				noError(t, refusal(g.Leader("a").submit(t.Context(), g.voterProof(fsm.VoterAdd, g.member, g.member.key))))
+				g.within(t, time.Minute, "the member to vote", func() bool { return g.Leader("a").hasVoter(g.member) })
+			})
+		})
+	}
+}
+
+func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
+	grow(t, 2, func(t *testing.T, g *grown) {
+		g.removeFounder()
+		g.allAttest(t)
+
+		other := g.Voters("b")[0]
+		noError(t, other.Stop())
+		mirror := filepath.Join(other.dir, home.MirrorFolder(g.Fed.Document, "a"))
+		if other.disk.states[mirror] == nil {
+			t.Fatal("there is no mirror to lose")
+		}
+
+		noError(t, other.mount.remove(mirror))
+		noError(t, other.Start(t.Context()))
+		g.allAttest(t)
+	})
+}
+
+func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+		fault, err := NewFault(FaultConfig{Kind: "replace-founders"})
+		noError(t, err)
+		noError(t, fault.Begin(w))
+		noError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
+			return w.advanceSuccessions(t.Context())
+		}))
+		if slices.ContainsFunc(w.Fed.Nodes["a"], w.Leader("a").lists) {
+			t.Fatal("a founder still votes")
+		}
+
+		members := w.Nodes("a")[3:]
+		w.followsAnew(t, members[0], w.Voters("a")[0])
+		w.followsAnew(t, members[1], members[0])
+	})
+}
+
+// The only voter hands the region's keys to its successor after its own removal is in the ledger.
+func TestALoneFounderIsReplaced(t *testing.T) {
+	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members = 2, 1, 1 }, func(t *testing.T, w *World) {
+		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
+		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
+		w.quiet(t, 20*time.Second)
+
+		(&grown{World: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		w.allAttest(t)
+	})
+}
+
+// A voter that was down while all others were replaced accepts a leader that neither its Raft nor its ledger knows.
+func TestAVoterWakesAmongStrangers(t *testing.T) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+		a := slices.Clone(w.Nodes("a"))
+		sleeper := a[2]
+		noError(t, sleeper.Stop())
+		w.quiet(t, 10*time.Second)
+
+		for i, op := range []string{fsm.VoterAdd, fsm.VoterAdd, fsm.VoterRemove, fsm.VoterRemove} {
+			n := a[(3+i)%len(a)]
+			noError(t, refusal(a[3].submit(t.Context(), w.voterProof(op, n, n.key))))
+			w.quiet(t, 15*time.Second)
+		}
+
+		noError(t, a[0].Stop())
+		noError(t, a[1].Stop())
+		noError(t, sleeper.Start(t.Context()))
+		w.within(t, time.Minute, "the voter to catch up", func() bool { return sleeper.lists(a[4].key) })
+	})
+}
+
+func TestARetiredFounderCannotRead(t *testing.T) {
+	grow(t, 2, func(t *testing.T, g *grown) {
+		thief := g.founder
+		others := slices.DeleteFunc(g.All(), func(n *Node) bool { return n == thief })
+		reads := func() (ledgers, statuses int) {
+			var err error
+			thief.host, err = g.net.NewHost(p2p.HostKey(thief.key))
+			noError(t, err)
+			defer thief.host.Close()
+
+			for _, n := range others {
+				m, _ := g.readAs(thief, n.Region, []*Node{n})
+				ledgers += int(min(m.Size(), 1))
+				noError(t, m.Close())
+
+				asker := voters.Asker{Host: thief.host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
+				if s, err := asker.Status(t.Context(), n.ID); err == nil && s.Entries > 0 {
+					statuses++
+				}
+			}
+			return ledgers, statuses
+		}
+
+		g.stopFounder()
+		if ledgers, statuses := reads(); ledgers != 4 || statuses != 3 {
+			t.Fatalf("a voter's key reads %d ledgers and %d statuses, want 4 and 3", ledgers, statuses)
+		}
+
+		noError(t, refusal(g.Leader("a").submit(t.Context(), g.voterProof(fsm.VoterRemove, thief, thief.key))))
+		g.quiet(t, 5*time.Second)
+		if ledgers, statuses := reads(); ledgers+statuses != 0 {
+			t.Errorf("after its removal, the key reads %d ledgers and %d statuses, want none", ledgers, statuses)
+		}
+	})
+}
+
+func TestUnchangedVotersNeedNoHistory(t *testing.T) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 2, 1 }, func(t *testing.T, w *World) {
+		w.allAttest(t)
+		for _, n := range w.All() {
+			if _, err := os.Stat(filepath.Join(n.dir, home.FileVoters)); err == nil {
+				t.Errorf("%s has read a history, although no voter has changed", n.Name())
+			}
+		}
+	})
+}
