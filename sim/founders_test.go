@@ -20,13 +20,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // grown is a world in which region a has grown from one voter to three. It also has a member.
 type grown struct {
 	*World

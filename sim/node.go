@@ -84,11 +84,11 @@ func (n *Node) Start(ctx context.Context) error {
 	n.closing.Wait()
 	n.starts++
 	n.mount = &mount{disk: n.disk}
-	g := &nodeEnv{node: n, mount: n.mount}
+	env := &nodeEnv{node: n, mount: n.mount}
 	var raft region.Config
 	n.world.cfg.times(slices.Index(n.world.names, n.Region), &raft)
 	raft.OpenLog = func(dir string) (region.LogBacking, error) { // region syncs the folder
-		return &raftLog{n.disk.log, g.mount, n}, errors.Join(g.mount.check(), os.MkdirAll(dir, 0o700))
+		return &raftLog{n.disk.log, env.mount, n}, errors.Join(env.mount.check(), os.MkdirAll(dir, 0o700))
 	}
 	raft.FreeSpace = func(string) (region.Space, error) {
 		return region.Space{Bytes: n.machine.free(), Files: math.MaxInt64}, nil
@@ -100,7 +100,7 @@ func (n *Node) Start(ctx context.Context) error {
 		HTTP:          node.HTTPDisabled,
 		API:           api.Config{Open: true}, // simulated operators use any node
 		Raft:          raft,
-		Env:           g,
+		Env:           env,
 		Hooks:         n.world.Auditor.watch(n),
 		StateVersions: n.rules,
 		Log:           n.world.cfg.Logger,
@@ -112,7 +112,7 @@ func (n *Node) Start(ctx context.Context) error {
 		cfg.HTTP = node.HTTPInMemory
 	}
 	if !n.world.cfg.NoMemo {
-		cfg.Memo = n.world.memo.functions(g.mount, n.world.sharesLedgers())
+		cfg.Memo = n.world.memo.functions(env.mount, n.world.sharesLedgers())
 	}
 	if configure := n.world.cfg.configure; configure != nil {
 		configure(n, &cfg)

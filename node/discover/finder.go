@@ -445,6 +445,9 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	}
 
 	if from := f.history.firstUnseen(&res.Head); from < res.Head.len() && res.Head.isSigned(f.history.region) {
+		// A round waits for all nodes, so a slow one must not hold it for long.
+		ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+		defer cancel()
 		res.Changes, err = askChanges(ctx, f.host, id, &res.Head, from)
 	}
 	return res, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -20,12 +19,13 @@ import (
 
 const (
 	askTimeout = 5 * time.Second // for the head
-	askPause   = 2 * time.Second // before a busy node is asked for its next page
+	askPause   = 2 * time.Second // before a page is asked for again
 	// A page can have a whole document, and must also arrive over a slow link.
 	pageTimeout = time.Minute
 
 	pageBytes       = 256 << 10 // the size at which a page takes no further change
-	pagesMax        = 512       // requests for one history, including those that a busy node turns down
+	pagesMax        = 512       // of one history
+	pageTries       = 3
 	historyBytesMax = 64 << 20
 
 	// headOnly, as the position in a request, asks for the head instead of a page.
@@ -106,21 +106,13 @@ func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, fro
 			return nil, fmt.Errorf("%v sends more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
 		}
 
-		var page response
-		within, cancel := context.WithTimeout(ctx, pageTimeout)
-		err := p2p.AskVoters(within, h, node, int64(from), &page)
-		cancel()
-
-		// Nodes limit the rate of pages.
-		if errors.Is(err, p2p.ErrBusy) && periodic.Sleep(ctx, askPause) == nil {
-			continue
-		}
+		page, err := askPage(ctx, h, node, from)
 		if err != nil {
 			return nil, err
 		}
 
 		// The region may have committed further changes since the head.
-		got := page.Changes[:min(len(page.Changes), named.len()-from)]
+		got := page[:min(len(page), named.len()-from)]
 		want := named.Digests[from*sha256.Size:][:len(got)*sha256.Size]
 		if len(got) == 0 || !slices.Equal(headOf(got).Digests, want) {
 			return nil, fmt.Errorf("%v sends other changes of the voters than it has named", node)
@@ -134,4 +126,18 @@ func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, fro
 	}
 
 	return changes, nil
+}
+
+// askPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
+func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+
+	for tries := 1; ; tries++ {
+		var page response
+		err := p2p.AskVoters(ctx, h, node, int64(from), &page)
+		if err == nil || tries == pageTries || periodic.Sleep(ctx, askPause) != nil {
+			return page.Changes, err
+		}
+	}
 }

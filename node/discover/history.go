@@ -142,13 +142,13 @@ func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bo
 	return current < len(next.logKeys) && next.logKeys[current] == key
 }
 
-func (h *history) apply(c change) {
-	if h.seen[c.id()] {
+func (h *history) apply(next change) {
+	if h.seen[next.id()] {
 		return
 	}
 
 	var proofs []*pci.Envelope
-	for _, text := range c.Proofs {
+	for _, text := range next.Proofs {
 		p, err := pci.Decode(text)
 		if err != nil || p.Verify() != nil {
 			return
@@ -157,20 +157,20 @@ func (h *history) apply(c change) {
 	}
 
 	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
-	if len(c.Document) > 0 && !h.adopt(c.Document, proofs) {
+	if len(next.Document) > 0 && !h.adopt(next.Document, proofs) {
 		return
 	}
-	if len(c.Document) == 0 && !changesVoters {
+	if len(next.Document) == 0 && !changesVoters {
 		return
 	}
 	if changesVoters {
 		h.changeVoters(proofs[0])
 	}
 
-	h.seen[c.id()] = true
-	h.seen[c.digest()] = true
-	h.changes = append(h.changes, c)
-	h.size += c.size()
+	h.seen[next.id()] = true
+	h.seen[next.digest()] = true
+	h.changes = append(h.changes, next)
+	h.size += next.size()
 }
 
 // adopt makes a document the newest, if it is valid. The documents before a known one must lead to it by their
@@ -236,10 +236,9 @@ func (h *history) beginsLedger(now *federation.Region, proofs []*pci.Envelope) b
 func (h *history) keepsOperators(next *federation.Document) bool {
 	was, _ := h.document.Region(h.region)
 	now, _ := next.Region(h.region)
-	return next.Name == h.document.Name && next.Version > h.document.Version &&
-		slices.Equal(was.Operators, now.Operators) &&
-		was.OperatorsNeeded == now.OperatorsNeeded &&
-		was.RecoveryKey == now.RecoveryKey
+	later := next.Name == h.document.Name && next.Version > h.document.Version
+	sameKeys := slices.Equal(was.Operators, now.Operators) && was.RecoveryKey == now.RecoveryKey
+	return later && sameKeys && was.OperatorsNeeded == now.OperatorsNeeded
 }
 
 // signed reports whether the proofs together have the signatures of enough operators, or that of the recovery key.

@@ -276,7 +276,7 @@ func (k *Keeper) takeOwn() error {
 // ask reads, verifies and merges a peer's history.
 func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 	document := k.cfg.Access.Document()
-	r, listed := document.Region(region)
+	trusted, listed := document.Region(region)
 	sender, err := p2p.NodeKey(id)
 	if err != nil || !listed {
 		return err
@@ -288,7 +288,7 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 	}
 
 	vouched := region == k.cfg.Access.Region() && !k.cfg.Votes() && slices.Contains(k.cfg.Named, id)
-	if mayCount := vouched || res.Head.LogKey == r.LogKey; !mayCount || !res.Head.isSigned(region) {
+	if mayCount := vouched || res.Head.LogKey == trusted.LogKey; !mayCount || !res.Head.isSigned(region) {
 		return errUnsigned
 	}
 
@@ -311,7 +311,7 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 	if err != nil {
 		return err
 	}
-	if err := k.merge(r, rollOf(verified, r, res.Voters), &sender); err != nil {
+	if err := k.merge(trusted, rollOf(verified, trusted, res.Voters), &sender); err != nil {
 		return err
 	}
 

@@ -53,7 +53,7 @@ func onStage(t *testing.T, trusted *fsmtest.Federation, run func(t *testing.T, s
 
 func (s *stage) restart(trusted *fsmtest.Federation) {
 	cfg := s.cfg
-	cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "b"})
+	cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: cfg.Log})
 	err1 := cfg.Access.SetDocument(trusted.Document)
 	keeper, err2 := OpenKeeper(cfg)
 	if err := errors.Join(err1, err2); err != nil {
