@@ -3,6 +3,8 @@ package p2p
 import (
 	"crypto/ed25519"
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -227,4 +229,20 @@ func AddressRecorder(h host.Host) func(peer.ID, []string) {
 			}
 		}
 	}
+}
+
+// FromHostPort returns the TCP multiaddr for a text of the form HOST:PORT, and any other text unchanged.
+func FromHostPort(text string) string {
+	name, port, err := net.SplitHostPort(text)
+	if err != nil || name == "" || strings.Contains(text, "/") {
+		return text
+	}
+
+	kind := "dns"
+	if ip, err := netip.ParseAddr(name); err == nil && ip.Is4() {
+		kind = "ip4"
+	} else if err == nil {
+		kind = "ip6"
+	}
+	return "/" + kind + "/" + name + "/tcp/" + port
 }

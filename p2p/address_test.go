@@ -29,3 +29,17 @@ func TestPeerIDIsThatOfLibp2p(t *testing.T) {
 		}
 	}
 }
+
+func TestFromHostPort(t *testing.T) {
+	for text, want := range map[string]string{
+		"10.0.0.11:4420":    "/ip4/10.0.0.11/tcp/4420",
+		"[fd00::11]:4420":   "/ip6/fd00::11/tcp/4420",
+		"example.org:4420":  "/dns/example.org/tcp/4420",
+		"/ip6/::1/tcp/4420": "/ip6/::1/tcp/4420",
+		"example.org":       "example.org",
+	} {
+		if got := p2p.FromHostPort(text); got != want {
+			t.Errorf("FromHostPort(%q) = %q, want %q", text, got, want)
+		}
+	}
+}

@@ -3,12 +3,15 @@ package main
 import (
 	"cmp"
 	"context"
+	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
 )
@@ -73,10 +76,26 @@ func choiceOf(cmd *cobra.Command) (chosen choice) {
 // namedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE. A login in --context outranks the variable.
 func (c *choice) namedNodes() []string {
 	namesLogin := c.context != "" && c.context != login.None
-	if c.node != nil || namesLogin {
-		return c.node
+	nodes := slices.Clone(c.node)
+	if c.node == nil && !namesLogin {
+		nodes = strings.FieldsFunc(os.Getenv(nodeVariable), func(r rune) bool { return r == ',' })
 	}
-	return strings.FieldsFunc(os.Getenv(nodeVariable), func(r rune) bool { return r == ',' })
+
+	for i, address := range nodes {
+		nodes[i] = withScheme(address)
+	}
+	return nodes
+}
+
+// withScheme completes HOST:PORT to a URL. Another machine gets HTTPS, so that no token is sent in the clear.
+func withScheme(address string) string {
+	if _, _, err := net.SplitHostPort(address); err != nil || strings.Contains(address, "/") {
+		return address
+	}
+	if daemon.StaysHere(address) {
+		return "http://" + address
+	}
+	return "https://" + address
 }
 
 // contextName returns the login whose keys and document a command uses, or "".

@@ -131,12 +131,19 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		}
 	}()
 
+	out, isFile := fileOf(cmd.OutOrStdout())
+	forPerson := isFile && isTerminal(out) && !asJSON(cmd)
+
 	var nodes []*node.Node
 	for _, each := range append([]*dev.Federation{fed}, fed.Children...) {
 		for _, n := range each.Nodes {
 			nodes = append(nodes, n)
-			announceErr := announce(cmd, each.NameOf(n.Name()), n)
-			err = errors.Join(err, announceErr)
+
+			// A script may need each node's address. A person needs one, and `bizra region nodes` has the others.
+			if len(nodes) == 1 || !forPerson {
+				announceErr := announce(cmd, each.NameOf(n.Name()), n)
+				err = errors.Join(err, announceErr)
+			}
 		}
 	}
 

@@ -113,6 +113,8 @@ func parseVoterAddresses(given []string) (map[string][]string, error) {
 		if !ok {
 			return nil, usagef("--address %q: it must be NODE=MULTIADDR, such as eu-1=/ip4/192.0.2.1/tcp/4420", text)
 		}
+
+		address = p2p.FromHostPort(address)
 		if err := federation.CheckAddresses([]string{address}); err != nil {
 			return nil, usagef("--address %q: %w", text, err)
 		}

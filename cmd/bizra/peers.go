@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -41,7 +41,7 @@ func printPeers(w io.Writer, peers *client.Peers) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\n",
 			cmp.Or(visible(p.Name), "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
 			scoreText(p), latency, cmp.Or(visible(p.Version), "-"),
-			cmp.Or(strings.Join(p.Addresses, " "), "unknown; its peer ID is "+p.PeerID))
+			addressOf(p))
 	}
 
 	for i := range peers.Peers {
@@ -69,4 +69,18 @@ func scoreText(p *client.Peer) string {
 		text += " probation"
 	}
 	return text
+}
+
+// addressOf returns one address of a peer, if possible one that other machines can use. --json has all of them.
+func addressOf(p *client.Peer) string {
+	if len(p.Addresses) == 0 {
+		return "unknown; its peer ID is " + p.PeerID
+	}
+
+	for _, address := range p.Addresses {
+		if !p2p.OnLoopback([]string{address}) {
+			return address
+		}
+	}
+	return p.Addresses[0]
 }

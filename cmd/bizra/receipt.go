@@ -19,6 +19,7 @@ type receiptPrinter struct {
 	out   io.Writer
 	width int
 	brief bool              // one line for each accepted proof
+	head  string            // replaces "accepted" in that line
 	names *strings.Replacer // replaces the names of an envelope's fields by those of options
 }
 
@@ -59,7 +60,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	case r == nil:
 		line("denied", o.Err().Error())
 	case p.brief && r.Accepted():
-		line("accepted", fmt.Sprintf("%s (entry %d)", subject(env), orZero(r.Index)))
+		line(cmp.Or(p.head, "accepted"), fmt.Sprintf("%s (entry %d)", subject(env), orZero(r.Index)))
 	default:
 		p.writeGates(r, env, line)
 	}

@@ -260,9 +260,14 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 // endWork records the earlier work of a session as validated, and prints that in one line.
 func (s *submission) endWork(ctx context.Context, id string) error {
 	if s.person != nil {
+		usual := *s.person
+		defer func() { *s.person = usual }()
+
+		// "accepted" would read as the answer about the new step.
 		s.person.brief = true
-		defer func() { s.person.brief = false }()
+		s.person.head = "earlier work"
 	}
+
 	until := s.until
 	s.until = &waiting{} // a certificate of the next step also covers this one
 	defer func() { s.until = until }()

@@ -143,7 +143,7 @@ func parseAddresses(given []string, node federation.Key) ([]string, error) {
 			return nil, usagef("--address %s is the address of another node: this one has the peer ID %v",
 				text, p2p.PeerID(node))
 		}
-		addresses = append(addresses, address)
+		addresses = append(addresses, p2p.FromHostPort(address))
 	}
 
 	if err := federation.CheckAddresses(addresses); err != nil {

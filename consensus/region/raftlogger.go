@@ -24,8 +24,8 @@ func newRaftLogger(l *slog.Logger) hclog.Logger {
 	return &raftLogger{Logger: hclog.NewNullLogger(), slog: l, lastLogged: new(sync.Map)}
 }
 
-// isNoise reports whether a message of Raft is only logged as debug. While a voter is down, Raft writes these several
-// times a second. [silentVoters] logs once that a voter does not answer.
+// isNoise reports whether a message of Raft is only logged as debug. While a voter is down, Raft writes most of them
+// several times a second. [silentVoters] logs once that a voter does not answer.
 func isNoise(msg string) bool {
 	switch msg {
 	case // On a leader:
@@ -35,6 +35,8 @@ func isNoise(msg string) bool {
 		// Without a leader:
 		"failed to make requestVote RPC", "entering candidate state",
 		"Election timeout reached, restarting election", "pre-vote campaign failed, waiting for election timeout",
+		// With Go structs as arguments:
+		"initial configuration", "updating configuration", "pipelining replication",
 		// For a closed connection:
 		"failed to decode incoming command", "failed to flush response":
 		return true

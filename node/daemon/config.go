@@ -44,8 +44,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join")
 	}
 
-	cfg.Listen = o.listen
-	cfg.Announce = o.announce
+	cfg.Listen = multiaddrs(o.listen)
+	cfg.Announce = multiaddrs(o.announce)
 	cfg.PortMap = o.portMap
 	cfg.HTTP = o.http
 	cfg.Socket = true
@@ -263,4 +263,13 @@ func (o *Options) logReceiver(index string) (otlp.Receiver, error) {
 			"--otlp-logs sends calls from the node's index: do not use --activity=false")
 	}
 	return to, nil
+}
+
+// multiaddrs returns the values of an option that takes multiaddrs or HOST:PORT.
+func multiaddrs(given []string) []string {
+	addresses := slices.Clone(given)
+	for i, text := range addresses {
+		addresses[i] = p2p.FromHostPort(text)
+	}
+	return addresses
 }

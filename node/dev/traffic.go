@@ -37,7 +37,7 @@ const firstSessionHaste = 20
 const tokenMicrodollars = 5
 
 // RunTraffic calls [RunExamples] for the federation and its children, and lets a member join after one pause.
-// It returns early only if an agent or the member cannot work.
+// It returns early only if an agent cannot work.
 func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error {
 	all, working := errgroup.WithContext(ctx)
 	all.Go(func() error { return RunExamples(working, f.Dir, f.clients, pause) })
@@ -46,7 +46,7 @@ func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error 
 	}
 
 	if (node.Config{HTTP: f.HTTP}).OnLoopback() { // otherwise membership is closed
-		all.Go(func() error { return f.runMember(working, pause) })
+		all.Go(func() error { return f.keepMember(working, pause) })
 	}
 	if err := all.Wait(); ctx.Err() == nil {
 		return err
@@ -67,6 +67,17 @@ func RunExamples(ctx context.Context, dir string, regions map[string]*client.Cli
 		}
 	}
 	return agents.Wait()
+}
+
+// keepMember runs a member until the context ends. A join can time out on a busy machine, so it tries again.
+func (f *Federation) keepMember(ctx context.Context, pause time.Duration) error {
+	for attempt := 1; ; attempt++ {
+		err := f.runMember(ctx, periodic.Backoff(pause, time.Minute, attempt))
+		if ctx.Err() != nil {
+			return err
+		}
+		f.Log.Warn("the example member tries again", "error", err)
+	}
 }
 
 // runMember joins the first region after a delay, as `bizra node --join` does, and runs the member until the context

@@ -245,7 +245,7 @@ type hostWindow struct {
 	read   int // bytes of screen that earlier lines of the guide have matched
 }
 
-var passphrasePrompt = regexp.MustCompile(`(?i)passphrase[^\n]*: $`)
+var passphrasePrompt = regexp.MustCompile(`(?i)(passphrase|repeat it)[^\n]*: $`)
 
 // Write receives the command's output.
 func (w *hostWindow) Write(output []byte) (int, error) {
