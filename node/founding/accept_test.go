@@ -175,6 +175,19 @@ func TestLostRegionIsReplacedOnlyOnDemand(t *testing.T) {
 	})
 }
 
+func TestInvitationThatLeadsNowhereLeavesNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, invited := w.federation(1)
+		invited.Document[0]++
+
+		us := w.machine("us", invited).start()
+		check.ErrorIs(t, receive(w, "the end of the server", us.result), enroll.ErrUnreachable)
+		if exists(us.Dir) || len(us.notices) > 0 {
+			t.Error("the server has printed a line, or left its data directory")
+		}
+	})
+}
+
 func TestRevokedRequestEnds(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		eu, invited := w.federation(1)

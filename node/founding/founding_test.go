@@ -273,10 +273,14 @@ func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
 			}
 		}
 
-		for guesses := 0; !errors.Is(call(&request{}), p2p.ErrBusy); guesses++ {
-			if guesses > 2*requestsMax {
-				t.Fatalf("the server has answered %d guesses at once, want about %d", guesses, requestsMax)
+		answered := 0
+		for range 4 * requestsMax {
+			if _, ok := errors.AsType[*p2p.Fault](call(&request{})); ok {
+				answered++
 			}
+		}
+		if answered < requestsMax/2 || answered > 2*requestsMax {
+			t.Errorf("the server has answered %d guesses at once, want about %d", answered, requestsMax)
 		}
 
 		<-time.After(time.Second)

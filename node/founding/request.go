@@ -25,6 +25,20 @@ const faultWithdrawn = "withdrawn"
 
 var errOtherKeys = errors.New("the federation has adopted this server with other keys than it sent")
 
+// checkInvitation ends a server's first start if the inviting region does not answer. A login would otherwise bind its
+// keys to an invitation that leads nowhere.
+func (s *server) checkInvitation(ctx context.Context) error {
+	isFirstStart := s.record.Expires.IsZero()
+	if s.Invitation == nil || !isFirstStart {
+		return nil
+	}
+
+	if _, err := enroll.Meet(ctx, s.host, s.Invitation); err != nil {
+		return errors.Join(err, s.forget(), s.home.Discard())
+	}
+	return nil
+}
+
 // awaitAdoption asks the federation for the region, and returns the document that adopts it.
 func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.Document, error) {
 	var refused error

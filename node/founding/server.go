@@ -225,6 +225,10 @@ func (s *server) found(ctx context.Context) (listen []string, err error) {
 	}
 	defer s.host.Close()
 
+	if err := s.checkInvitation(ctx); err != nil {
+		return nil, err
+	}
+
 	access := p2p.NewAccess(p2p.AccessConfig{Region: s.Name.Region, Logger: s.Log})
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax,
