@@ -248,6 +248,12 @@ func (m *Machine) applyRevoke(eval *evaluation) error {
 	if err := m.revokeAgent(eval.act.revoke, eval.at.log); err != nil || !agent.holdsGrant() {
 		return err
 	}
+
+	// An operator's login stays, because one operator alone must not lock another out.
+	held, _, err := m.grants().byKey(agent.PublicKey)
+	if err != nil || held.Role == grant.Operator {
+		return err
+	}
 	return m.revokeGrantOf(agent.PublicKey)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func (h *gatehouse) ref(name string) grant.Ref {
@@ -144,6 +145,7 @@ func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
 }
 
 func TestOpenGrantsAreLimited(t *testing.T) {
+	check.Nightly(t)
 	h := &gatehouse{rig: newRig(t, fsmtest.New(1, 1))}
 	items := make([]grant.Item, grant.OpenMax+1)
 	for i := range items {
@@ -151,7 +153,6 @@ func TestOpenGrantsAreLimited(t *testing.T) {
 		items[i] = grant.Item{Name: name, Role: grant.Member, Key: grant.HashToken(name)}
 	}
 
-	h.turnedAway(h.grants(grant.Batch{Add: items[:grant.BatchMax+1]}), "add")
 	for batch := range slices.Chunk(items[1:], grant.BatchMax) {
 		h.accepted(h.grants(grant.Batch{Add: batch}))
 	}
@@ -257,6 +258,10 @@ func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
 
 	invitation := grant.RevokeData(h.fed.Document, "a", grant.Ref{Name: "a", Key: publicKey("line-a")})
 	h.accepted(h.operates(action.AccessRevoke, invitation, "a-eve"))
+	h.accepted(
+		h.operates(action.AgentRegister, register("person", hexKey("login"), "person")),
+		h.operates(action.AgentRevoke, inMarket("agent_id", "person"), "a-eve"),
+	)
 	h.wantRole(grant.Operator, "key", "a", "login")
 
 	h.accepted(h.revokes("a"), h.revokes(seeded, "a-eve", "a-bob"))
@@ -317,4 +322,8 @@ func TestInvitationsThatAreMalformed(t *testing.T) {
 		h.turnedAway(h.invites(invite), says)
 	}
 	h.turnedAway(h.adds(grant.Item{Role: grant.Member}), "not all zero")
+
+	tooMany := slices.Repeat([]grant.Item{{Role: grant.Member, Key: publicKey("node")}}, grant.BatchMax+1)
+	h.turnedAway(h.grants(grant.Batch{Add: tooMany}), "add")
+	h.accepted(h.grants(grant.Batch{Add: tooMany[1:]}))
 }

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -23,7 +24,7 @@ func (c *chooser) actions(known []string) []string {
 	}
 	more := rapid.SliceOfN(rapid.SampledFrom(frequent), 15, 15).Draw(c.rt, "more actions")
 
-	first := []string{"session.open", "memory.store", "access.invite", "access.join", "\x00"}
+	first := []string{"access.renew", "access.release", "access.invite", "access.join", "session.open", "memory.store", "\x00"}
 	return append(first, rapid.Permutation(slices.Concat(more, known)).Draw(c.rt, "actions")...)
 }
 
@@ -37,10 +38,8 @@ func (c *chooser) sender(actionName string) *fsmtest.Sender {
 	case strings.HasPrefix(actionName, "child."):
 		return c.child.as("a")
 	case action.AccessFamily.Has(actionName):
-		key := fsmtest.Key("node")
-		if actionName == action.AccessJoin {
-			key = fsmtest.Key("line")
-		}
+		labels := map[string]string{action.AccessJoin: "line", action.AccessRegister: "laptop"}
+		key := fsmtest.Key(cmp.Or(labels[actionName], "pod"))
 		signer := c.r.fed.Keyholder(key, c.r.now)
 		signer.AgentID = grant.SenderID(key.Public())
 		return signer
@@ -74,7 +73,7 @@ func accessData(d *federation.Document, actionName, label string, role grant.Rol
 	case action.AccessJoin:
 		draft, _ = grant.JoinDraft(d, "a", line, grant.Newcomer{Role: role, Key: fsmtest.Key(label)})
 	case action.AccessRegister:
-		draft, _ = grant.RegisterDraft(d, "a", publicKey("node"), "n.agent", fsmtest.Key(label))
+		draft, _ = grant.RegisterDraft(d, "a", publicKey("laptop"), "laptop.agent", fsmtest.Key(label))
 	default:
 		draft, _ = grant.RenewDraft(d, "a", publicKey(label))
 	}
@@ -88,10 +87,9 @@ func accessData(d *federation.Document, actionName, label string, role grant.Rol
 
 func (c *chooser) accessData(actionName string) map[string]any {
 	label := rapid.SampledFrom([]string{"node", "node", "other", "line", "agent-alice", "a-1"}).Draw(c.rt, "holder")
-	role := rapid.SampledFrom([]grant.Role{grant.Laptop, grant.Agent}).Draw(c.rt, "role")
-	data := accessData(c.r.fed.Document, actionName, label, role)
+	data := accessData(c.r.fed.Document, actionName, label, grant.Agent)
 	if actionName == action.AccessInvite {
-		data["reusable"] = role == grant.Agent
+		data["reusable"] = rapid.Bool().Draw(c.rt, "reusable")
 	}
 	return data
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
@@ -32,6 +33,11 @@ func TestNoProofStopsApply(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
+		h := &gatehouse{rig: r}
+		h.admit(grant.Laptop, "laptop")
+		h.accepted(h.invites(pods(grant.Agent, 1)), h.joins("pods", grant.Agent, "pod"))
+		r.now += grant.RenewAfterMillis
+
 		c := &chooser{
 			rt: rt,
 			r:  r,
