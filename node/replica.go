@@ -202,8 +202,14 @@ func (n *Node) adoptDocument(d *federation.Document) {
 
 // onAdvance is called when the size of the ledger changes. sealed is true if there may be a new seal.
 func (n *Node) onAdvance(size int64, sealed bool) {
+	// With its first entries, a new member learns who its neighbors are.
+	wait := peersInterval
+	if n.feed.Size() == 0 && size > 0 {
+		wait = 0
+	}
+
 	n.feed.Advance(size, sealed)
-	n.peersTask.RunWithin(peersInterval)
+	n.peersTask.RunWithin(wait)
 }
 
 // startVoterDuties starts what a voter does beside Raft. It compares seals, copies the ledgers of the other regions

@@ -141,7 +141,7 @@ type AccessConfig struct {
 	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
 	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
-	// Member returns when the membership that the ledger gives a peer ends; zero means never. The error is [ErrStranger]
+	// Member returns when a peer's membership ends by the ledger; zero means never. The error is [ErrStranger]
 	// if the ledger has no such member, and otherwise says why it has ended. It must not block. Nil: there are none.
 	Member func(p peer.ID) (until time.Time, err error)
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.

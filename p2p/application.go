@@ -30,7 +30,7 @@ type Standing struct {
 	Owner         string      `cbor:"5,keyasint,omitempty"`
 	ExpiresMillis int64       `cbor:"6,keyasint,omitempty"` // Unix time; 0 means never
 	Leased        bool        `cbor:"7,keyasint,omitempty"`
-	Accepted      bool        `cbor:"8,keyasint,omitempty"` // it is active, or a waiting voter that may follow the ledger
+	Accepted      bool        `cbor:"8,keyasint,omitempty"` // it is active, or a waiting voter that may follow
 }
 
 // Answer is a node's answer to an [Application].

@@ -70,8 +70,8 @@ func TestAMemberClosesSurplusConnections(t *testing.T) {
 				for _, key := range fed.Nodes["a"] {
 					voter := addHost(key)
 					voters[voter.ID()] = voter
-					access := newAccess(t, "a", fed.Document)
-					join := &joinServer{host: voter, access: access}
+					access := withMembers(t, fed, member.ID())
+					join := &joinServer{host: voter, access: access, book: OpenAddressBook("", quiet()), onNewAddress: func(peer.ID) {}}
 					closing(t, Serve(voter, access, ProtocolJoin, join.limits(), join.handle))
 				}
 				order := rendezvousOrder(member.ID(), slices.Collect(maps.Keys(voters)))

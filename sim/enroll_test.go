@@ -319,9 +319,9 @@ func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
 		stolen, neighbor := w.Nodes("a")[3], w.Nodes("a")[4]
 		streams := func(n *Node) (count int) {
-			for _, conn := range stolen.host.Network().ConnsToPeer(n.ID) {
+			for _, conn := range n.host.Network().ConnsToPeer(stolen.ID) {
 				for _, s := range conn.GetStreams() {
-					if s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries {
+					if s.Stat().Direction == network.DirInbound && (s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries) {
 						count++
 					}
 				}
@@ -330,10 +330,12 @@ func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 		}
 		w.within(t, 5*time.Minute, "streams between the members", func() bool { return streams(neighbor) > 0 })
 
+		before := stolen.host.Network().Conns()
 		ref := grant.Ref{Name: stolen.Name(), Key: stolen.key.Public()}
 		w.operateAccess(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
 		w.within(t, 3*time.Second, "its streams to end", func() bool {
-			return !slices.ContainsFunc(w.Nodes("a"), func(n *Node) bool { return streams(n) > 0 })
+			closed := !slices.ContainsFunc(before, func(c network.Conn) bool { return !c.IsClosed() })
+			return closed && !slices.ContainsFunc(w.Nodes("a"), func(n *Node) bool { return streams(n) > 0 })
 		})
 
 		later, err := w.Submit(t.Context(), neighbor)

@@ -94,8 +94,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
 	if s.Recoveries > c.Recoveries() {
 		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. "+
-			"To make it a voter again, create a new home for it and add it (`bizra federation invite`, "+
-			"`bizra region promote`, or `bizra region replace`)",
+			"To make it a voter again, give it an empty data directory and a line from `bizra invite voter`",
 			errAbandoned)
 	}
 	return nil

@@ -200,7 +200,9 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 			}
 
 			// If the home cannot be opened, node.Start reports the error.
-			if h, err := home.Open(dir); err == nil && h.Identity.Enrolled && h.Identity.Invitation == "" && !h.Votes() {
+			h, err := home.Open(dir)
+			joinedOpenly := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
+			if joinedOpenly && !h.Votes() {
 				d.Enrolled = dir
 				d.memberDefaults(&cfg)
 			}

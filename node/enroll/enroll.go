@@ -101,7 +101,8 @@ func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcome
 	}
 }
 
-// Meet returns a finder that has reached a voter of the line's region, or [ErrUnreachable]. It does not use the line.
+// Meet returns a finder that has reached a voter of the line's region, or [ErrUnreachable].
+// It does not use the line.
 func Meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Finder, error) {
 	named, err := p2p.ParseAddresses(h.ID(), line.Addresses)
 	if err != nil {

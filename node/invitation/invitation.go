@@ -44,7 +44,7 @@ const checksumBytes = 4
 // Errors of lines; test with errors.Is.
 var (
 	ErrNone    = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + Env)
-	ErrDamaged = errors.New("the invitation is incomplete or mistyped: copy the whole line, which begins with " + Prefix)
+	ErrDamaged = errors.New("the invitation is incomplete or mistyped: copy the whole line, beginning with " + Prefix)
 )
 
 // Line is an invitation, as its newcomer gets it.
