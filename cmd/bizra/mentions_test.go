@@ -15,7 +15,7 @@ import (
 
 var (
 	// quotedCommand matches a command in backticks or in a page, and one that a help text or a message quotes.
-	quotedCommand = regexp.MustCompile("(?:`|<code[^>]*>|[ (\\\\]\"|\\$\\()bizra ([a-z][^`\"<|;&#'()\\\\\n]*)[`\"<|;&#'()\\\\]")
+	quotedCommand = regexp.MustCompile("(?:`|<code[^>]*>|(?:[a-z.] | \\(|\\\\|\n)\"|\\$\\()bizra ([a-z][^`\"<|;&#'()\\\\\n]*)[`\"<|;&#'()\\\\]")
 	// exampleCommand matches a line of an example.
 	exampleCommand = regexp.MustCompile("(?m)(?:^ *|\\$ |  )bizra ([a-z][^`\"<|;&#'()\\\\\n]*)")
 	plainWord      = regexp.MustCompile(`^[a-z][a-z-]*$`)
@@ -40,6 +40,7 @@ func checkMention(root *cobra.Command, line string) error {
 
 // mentionsIn returns the command lines in a file, without "bizra". In Markdown, only blocks of code have examples.
 func mentionsIn(name, text string) (lines []string) {
+	text = strings.ReplaceAll(text, `return "`, "") // this begins a message, and quotes nothing
 	found := quotedCommand.FindAllStringSubmatch(text, -1)
 	for i, part := range strings.Split(text, "```") {
 		if path.Ext(name) != ".md" || i%2 == 1 {

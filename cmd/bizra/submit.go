@@ -47,7 +47,7 @@ market.pay. docs/reference/protocol.md has their data, and the actions of operat
 
 The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, intent, input,
 descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
-erases it with "bizra text". With --texts none, submit does not send the text. With --texts plain, the text stays in
+erases it with "bizra ledger erase". With --texts none, the text is not sent. With --texts plain, it stays in
 the envelope, and nobody can ever erase it.
 
 A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
