@@ -180,12 +180,19 @@ func (c *Context) RegisterAgent(ctx context.Context, region *client.Client, ask 
 	}
 
 	agent := operate.Agent{ID: id, Type: pci.AgentPAT, Owner: client.Operator(operator.Key).AgentID, Key: key.Public()}
-	if _, err := operator.Do(ctx, operate.RegisterAgent(agent)); err != nil {
-		// Another command may have been faster.
-		if _, missing := region.Agent(ctx, id); missing == nil {
-			return false, nil
+	registered := false
+	err = c.locked(func() error {
+		// Another command may have been faster. A second proof would be denied, and count against the operator.
+		if _, err := region.Agent(ctx, id); !errors.Is(err, client.ErrNotFound) {
+			return err
 		}
+
+		registered = true
+		_, err := operator.Do(ctx, operate.RegisterAgent(agent))
+		return err
+	})
+	if err != nil {
 		return false, fmt.Errorf("register agent %s for your login: %w", id, err)
 	}
-	return true, nil
+	return registered, nil
 }
