@@ -41,7 +41,7 @@ func newAgentRegisterCommand() *cobra.Command {
 		Args:  takes(),
 		Long: `register is for programs that sign proofs with a key file of yours, such as "bizra submit" and HTTP
 clients. Laptops and containers make their own keys: use "bizra invite laptop" and "bizra invite agent".`,
-		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key`,
+		Example: `  bizra agent register --owner acme --agent builder=builder.key`,
 		RunE:    opts.onNode(opts.run),
 	}
 
@@ -144,7 +144,7 @@ func newAgentRevokeCommand() *cobra.Command {
 		Use:     "revoke AGENT",
 		Short:   "Revoke an agent, so that the region denies its proofs",
 		Args:    takes("an agent_id"),
-		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
+		Example: "  bizra agent revoke builder --reason 'key lost'",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
 			return opts.asOperator(cmd, region, operate.RevokeAgent(args[0], opts.reason), "agent %s is revoked",
 				args[0])

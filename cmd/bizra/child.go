@@ -45,9 +45,9 @@ anchor under the child's name, so compare its digest with the child's operators 
 DOCUMENT" prints it.
 
 The child sends its later documents by itself. A region never uses a name twice, not even after a removal.`,
-		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
+		Example: `  bizra federation child add shop/federation.json \
       --node https://eu1.example.org:8420
-  bizra federation child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
+  bizra federation child add shop/federation.json --name shop-2`,
 		RunE: opts.onNode(opts.run),
 	}
 
@@ -113,7 +113,7 @@ func newChildRemoveCommand() *cobra.Command {
 		Args:  takes("the name of a child"),
 		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
 earlier anchors stay valid.`,
-		Example: "  bizra federation child remove shop --operator-key operators/eu.key",
+		Example: "  bizra federation child remove shop",
 		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
 			return opts.asOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])
 		}),

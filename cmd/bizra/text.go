@@ -63,8 +63,8 @@ func newTextEraseCommand() *cobra.Command {
 or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
 soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
 of a node's home, are not erased.`,
-		Example: `  bizra ledger erase 9d61… --operator-key operators/eu.key
-  bizra ledger erase --agent alice --reason 'she asked for it' --operator-key operators/eu.key`,
+		Example: `  bizra ledger erase 9d61…
+  bizra ledger erase --agent alice --reason 'she asked for it'`,
 		RunE: opts.onNode(opts.run),
 	}
 

@@ -65,7 +65,7 @@ func newVoterAddCommand() *cobra.Command {
 		Use:     "promote NAME --node-key KEY",
 		Short:   "Make a member a voter",
 		Args:    takes("a name for the voter"),
-		Example: "  bizra region promote eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
+		Example: "  bizra region promote eu-4 --node-key 12D3KooW…",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Joins: opts.newVoter(args[0])},
 				"add "+args[0]+" as a voter", args[0]+" is a voter")
@@ -79,7 +79,7 @@ func newVoterRemoveCommand() *cobra.Command {
 		Use:     "remove VOTER",
 		Short:   "Remove a voter, for good",
 		Args:    takes("a voter"),
-		Example: "  bizra region remove eu-2 --operator-key operators/eu.key",
+		Example: "  bizra region remove eu-2",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Leaves: args[0]}, "remove voter "+args[0],
 				"voter "+args[0]+" is removed")
@@ -99,7 +99,7 @@ func newVoterReplaceCommand() *cobra.Command {
 		Use:     "replace OLD --name NEW --node-key KEY",
 		Short:   "Replace a voter with a new node",
 		Args:    takes("the voter to replace"),
-		Example: "  bizra region replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
+		Example: "  bizra region replace eu-2 --name eu-4 --node-key 12D3KooW…",
 		RunE:    opts.run,
 	})
 
@@ -125,7 +125,7 @@ func newVoterTransferCommand() *cobra.Command {
 		Use:     "transfer-leader VOTER",
 		Short:   "Make a voter the leader",
 		Args:    takes("a voter"),
-		Example: "  bizra region transfer-leader eu-3 --operator-key operators/eu.key",
+		Example: "  bizra region transfer-leader eu-3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return opts.changeVoters(cmd, operate.VoterChange{Leads: args[0]}, "hand leadership to "+args[0],
 				args[0]+" leads")

@@ -82,7 +82,7 @@ Cloudflare token|30|v1.0- cfut_
 Postman key|30|PMAK-
 Atlassian token|40|ATATT3 ATCTT3
 Twilio key|30|SK
-bizra invitation|96|bz1i
+region invitation|96|bz1i
 bizra token|40|bizra_
 `
 
@@ -286,7 +286,7 @@ func issuedKey(text string, at int, list []prefix) Match {
 		}
 
 		// An invitation is so long that it may contain a word like "test" by chance.
-		if form.kind != "bizra invitation" && !varied(text[start:end], 9) {
+		if form.kind != "region invitation" && !varied(text[start:end], 9) {
 			continue
 		}
 		if len(form.text) > shortPrefixBytes || !paddedBase64(text, at) {
