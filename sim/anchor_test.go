@@ -599,7 +599,7 @@ func TestAChildReadsOnlyItsOwnAnchors(t *testing.T) {
 		}
 
 		refused("another region's key", 403)(parent.client(n, child.Fed.Cosign["b"]).Link(t.Context(), q))
-		refused("a reader's key", 403)(parent.reader(n).Link(t.Context(), q))
+		refused("a reader's token", 401)(parent.reader(n).Link(t.Context(), q))
 		refused("no valid token", 401)(own.WithToken("x").Link(t.Context(), q))
 		refused("the list of children", 403)(own.Tree(t.Context(), "", 0))
 		refused("a bundle", 403)(own.Bundle(t.Context(), private, false))

@@ -167,7 +167,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 		as := func(name string) caller { return g.caller(fsmtest.Key(name)) }
 		bot := as("bot")
 
-		const refused, noRole, tooLow = "refused access", "401", "403"
+		const refused, noRole, tooLow = "stream reset", "401", "403"
 		for name, c := range map[string]struct {
 			from                          caller
 			state, entries, acts, relayed string

@@ -59,7 +59,7 @@ func TestOpenAPI(t *testing.T) {
 // TestDocs checks that the page has every route, that its links lead somewhere, and that it may load nothing from
 // elsewhere.
 func TestDocs(t *testing.T) {
-	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()}) // it panics if the page asks for the region's state
+	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry(), Open: true}) // it panics if the page asks for the region's state
 	if err != nil {
 		t.Fatal(err)
 	}

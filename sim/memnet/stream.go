@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"errors"
 	"io"
 	"os"
 	"strconv"
@@ -71,9 +72,20 @@ func (s *stream) end(err error) {
 	in := s.in
 	out := s.out
 	s.conn.host.net.scheduler.call(s.conn.latency, func() {
-		out.fail(network.ErrReset)
+		out.fail(remoteError(err))
 		in.abandon()
 	})
+}
+
+// libp2pCodeMax is above all reset codes that libp2p defines.
+const libp2pCodeMax = 0x2fff
+
+// remoteError returns what the other end reads after a stream has ended. Only an application's own reset codes arrive.
+func remoteError(local error) error {
+	if reset, ok := errors.AsType[*network.StreamError](local); ok && reset.ErrorCode > libp2pCodeMax {
+		return &network.StreamError{ErrorCode: reset.ErrorCode, Remote: true}
+	}
+	return network.ErrReset
 }
 
 func (s *stream) SetDeadline(t time.Time) error {
