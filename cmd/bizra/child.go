@@ -45,7 +45,7 @@ anchor under the child's name, so compare its digest with the child's operators 
 DOCUMENT" prints it.
 
 The child sends its later documents by itself. A region never uses a name twice, not even after a removal.`,
-		Example: `  bizra federation child add shop/federation.json \
+		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
       --node https://eu1.example.org:8420
   bizra federation child add shop/federation.json --name shop-2`,
 		RunE: opts.onNode(opts.run),

@@ -61,9 +61,6 @@ type Context struct {
 // Path returns the path of a file in the context's private folder.
 func (c *Context) Path(file string) string { return filepath.Join(c.dir, file) }
 
-// IsNew reports whether [Store.Begin] has just made the context. Otherwise a region may know its keys already.
-func (c *Context) IsNew() bool { return c.isNew }
-
 // Remove deletes the context. See [Store.Remove].
 func (c *Context) Remove() error { return c.store.Remove(c.Name) }
 
