@@ -71,7 +71,7 @@ func TestAMemberClosesSurplusConnections(t *testing.T) {
 					voter := addHost(key)
 					voters[voter.ID()] = voter
 					access := withMembers(t, fed, member.ID())
-					join := &joinServer{host: voter, access: access, book: OpenAddressBook("", quiet()), onNewAddress: func(peer.ID) {}}
+					join := &joinServer{host: voter, access: access, book: OpenAddressBook("", quiet()), onNewAddress: func(peer.ID) {}, histories: noHistories{}}
 					closing(t, Serve(voter, access, ProtocolJoin, join.limits(), join.handle))
 				}
 				order := rendezvousOrder(member.ID(), slices.Collect(maps.Keys(voters)))

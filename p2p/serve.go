@@ -222,6 +222,11 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 		from.address = remote.Name(remoteAddr(stream.Conn()))
 	}
 
+	// A member need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
+	if from.role == Member {
+		_ = srv.access.meet(id) // a Raft non-voter has no grant
+	}
+
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 
