@@ -210,23 +210,23 @@ func (opts *acceptOptions) admit(
 }
 
 // confirmNewcomer returns nil if the operator knows the fingerprint of a newcomer.
-func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, g *wire.Grant) error {
-	keys, err := operate.KeysOf(g)
+func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Grant) error {
+	keys, err := operate.KeysOf(newcomer)
 	if err != nil {
 		return err
 	}
 
-	who := fmt.Sprintf("%s (%s)", invitation.Fingerprint(keys...), visible(g.Name+claimedHost(g)))
-	question := fmt.Sprintf("Accept %s as %s?", who, g.Role)
+	who := fmt.Sprintf("%s (%s)", invitation.Fingerprint(keys...), visible(newcomer.Name+claimedHost(newcomer)))
+	question := fmt.Sprintf("Accept %s as %s?", who, newcomer.Role)
 	switch {
-	case g.State == string(grant.Orphaned):
-		question = fmt.Sprintf("Take over %s, with the role %s?", who, g.Role)
-	case g.Role == string(grant.Voter):
+	case newcomer.State == string(grant.Orphaned):
+		question = fmt.Sprintf("Take over %s, with the role %s?", who, newcomer.Role)
+	case newcomer.Role == string(grant.Voter):
 		question = fmt.Sprintf("Give %s the region's keys?", who)
-	case g.Role == string(grant.Region):
-		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?", who, visible(g.Label))
-	case g.Role == string(grant.Approver):
-		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, visible(g.Owner))
+	case newcomer.Role == string(grant.Region):
+		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?", who, visible(newcomer.Label))
+	case newcomer.Role == string(grant.Approver):
+		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, visible(newcomer.Owner))
 	}
 
 	if opts.yes {
@@ -236,7 +236,7 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, g *wire.Grant) er
 	unattended := usagef("%s Compare the fingerprint, and confirm with --yes", question)
 	agreed, err := agree(cmd, opts.yes, question, unattended)
 	if err == nil && !agreed {
-		return fmt.Errorf("%s is not accepted: `bizra access revoke %[1]s` ends its request", g.Name)
+		return fmt.Errorf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)
 	}
 	return err
 }

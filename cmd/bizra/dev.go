@@ -131,22 +131,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		}
 	}()
 
-	out, isFile := fileOf(cmd.OutOrStdout())
-	forPerson := isFile && isTerminal(out) && !asJSON(cmd)
-
-	var nodes []*node.Node
-	for _, each := range append([]*dev.Federation{fed}, fed.Children...) {
-		for _, n := range each.Nodes {
-			nodes = append(nodes, n)
-
-			// A script may need each node's address. A person needs one, and `bizra region nodes` has the others.
-			if len(nodes) == 1 || !forPerson {
-				announceErr := announce(cmd, each.NameOf(n.Name()), n)
-				err = errors.Join(err, announceErr)
-			}
-		}
-	}
-
+	nodes, err := announceAll(cmd, fed)
 	switch {
 	case err != nil || asJSON(cmd):
 	case cfg.Tree:
@@ -165,6 +150,25 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	onHangup := func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }
 	return untilStopped(cmd, onHangup, nodes...)
+}
+
+// announceAll returns the nodes of a federation and its children, and prints where they listen.
+func announceAll(cmd *cobra.Command, fed *dev.Federation) (nodes []*node.Node, err error) {
+	out, isFile := fileOf(cmd.OutOrStdout())
+	forPerson := isFile && isTerminal(out) && !asJSON(cmd)
+
+	for _, each := range append([]*dev.Federation{fed}, fed.Children...) {
+		for _, n := range each.Nodes {
+			nodes = append(nodes, n)
+
+			// A script may need each node's address. A person needs one, and `bizra region nodes` has the others.
+			if len(nodes) == 1 || !forPerson {
+				announceErr := announce(cmd, each.NameOf(n.Name()), n)
+				err = errors.Join(err, announceErr)
+			}
+		}
+	}
+	return nodes, err
 }
 
 // startTraffic runs the example agents until stop is called, or their time is over.

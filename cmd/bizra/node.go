@@ -68,7 +68,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	}
 
 	given.Note = noter(cmd)
-	d, err := daemon.Start(cmd.Context(), given, daemon.Program{
+	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: programVersion(),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return newLogger(cmd, level) },
 		Waiting: func(notice founding.Notice) { showWaiting(cmd, notice) },
@@ -83,18 +83,18 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, d.Close()) }()
+	defer func() { err = errors.Join(err, running.Close()) }()
 
-	if err := announce(cmd, d.Node.Name(), d.Node); err != nil {
+	if err := announce(cmd, running.Node.Name(), running.Node); err != nil {
 		return err
 	}
-	if d.Enrolled != "" {
-		if err := greetMember(cmd, d); err != nil {
+	if running.Enrolled != "" {
+		if err := greetMember(cmd, running); err != nil {
 			return err
 		}
 	}
 
-	return untilStopped(cmd, d.Reload, d.Node)
+	return untilStopped(cmd, running.Reload, running.Node)
 }
 
 // greetMember waits a little for a member to catch up, and says what it has joined and what to try.

@@ -136,7 +136,8 @@ func traceOf(cmd *cobra.Command, region *client.Client, session string) *client.
 }
 
 func printSession(w io.Writer, session *shownSession) {
-	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n", session.ID, session.Region, session.Opened, session.Opener)
+	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n",
+		session.ID, session.Region, session.Opened, session.Opener)
 	if len(session.Agents) > 0 {
 		fmt.Fprintf(w, "also changed by %s\n", strings.Join(session.Agents, ", "))
 	}

@@ -340,7 +340,8 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 	}
 
 	s := v.Summary
-	fmt.Fprintf(w, "who     %s\nwhat    %s\nwhen    %s\nsigned  %s\n", visible(s.Who), visible(s.What), s.When, s.Signed)
+	fmt.Fprintf(w, "who     %s\nwhat    %s\nwhen    %s\nsigned  %s\n",
+		visible(s.Who), visible(s.What), s.When, s.Signed)
 
 	if v.Above > 0 {
 		fmt.Fprintf(w,

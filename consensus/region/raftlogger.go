@@ -37,6 +37,8 @@ func isNoise(msg string) bool {
 		"Election timeout reached, restarting election", "pre-vote campaign failed, waiting for election timeout",
 		// With Go structs as arguments:
 		"initial configuration", "updating configuration", "pipelining replication",
+		// Whenever a voter is behind, as a new one always is:
+		"appendEntries rejected, sending older logs", "failed to get previous log",
 		// For a closed connection:
 		"failed to decode incoming command", "failed to flush response":
 		return true

@@ -541,7 +541,8 @@ func (r *Region) checkLogins(claim claimFunc) error {
 
 	for i, login := range r.Logins {
 		if slices.ContainsFunc(r.Logins[:i], func(other Login) bool { return other.Operator == login.Operator }) {
-			return fmt.Errorf("operator %v has two logins: add further ones with `bizra invite operator`", login.Operator)
+			return fmt.Errorf("operator %v has two logins: add further ones with `bizra invite operator`",
+				login.Operator)
 		}
 		if login.Operator == (Key{}) {
 			return fmt.Errorf("login %v names no operator", login.Key)

@@ -11,6 +11,7 @@ import (
 	"runtime/pprof"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -59,53 +60,75 @@ type Daemon struct {
 	control     *access.Control // nil if the node has started without an OpenID provider
 	stopProfile func() error
 	stopTuning  func()
+	stopWaiting func() // for readiness
 }
 
 // Start starts a node with the given options, and those that [Options.Settle] adds. With the option init or
 // join, it first makes a home if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
-	o, err := given.Settle()
+	options, err := given.Settle()
 	if err != nil {
 		return nil, err
 	}
 
-	cfg, err := o.Config()
+	cfg, err := options.Config()
 	if err != nil {
 		return nil, err
 	}
 
-	d := &Daemon{given: given, started: o, valid: o, control: cfg.API.Access}
-	d.level.Set(o.logLevel())
+	daemon := &Daemon{given: given, started: options, valid: options, control: cfg.API.Access}
+	daemon.level.Set(options.logLevel())
 	cfg.Version = program.Version
-	cfg.Log = program.NewLog(&d.level)
-	if o.homeFrom != "" && cfg.Invitation == nil {
-		if err := home.Fill(cfg.Home, o.homeFrom); err != nil {
+	cfg.Log = program.NewLog(&daemon.level)
+	if options.homeFrom != "" && cfg.Invitation == nil {
+		if err := home.Fill(cfg.Home, options.homeFrom); err != nil {
 			return nil, err
 		}
 	}
 
 	if cfg.API.Open && !StaysHere(cfg.HTTP) {
-		o.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http", cfg.HTTP)
+		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http", cfg.HTTP)
 	}
-	if d.stopProfile, err = o.profile(); err != nil {
+	if daemon.stopProfile, err = options.profile(); err != nil {
 		return nil, err
 	}
 
-	if o.init != "" {
-		err = d.foundAndStart(ctx, cfg, program)
+	if options.init != "" {
+		err = daemon.foundAndStart(ctx, cfg, program)
 	} else {
-		err = d.joinAndStart(ctx, cfg, program.Homes)
+		err = daemon.joinAndStart(ctx, cfg, program.Homes)
 	}
 	if err != nil {
-		return nil, errors.Join(err, d.stopProfile())
+		return nil, errors.Join(err, daemon.stopProfile())
 	}
 
-	d.stopTuning = tuneCollector()
-	return d, nil
+	daemon.stopTuning = tuneCollector()
+	daemon.stopWaiting = logWhenReady(ctx, daemon.Node, cfg.Log)
+	return daemon, nil
+}
+
+// logWhenReady logs once that a node serves its region, unless stop is called before.
+func logWhenReady(ctx context.Context, n *node.Node, log *slog.Logger) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var waiting sync.WaitGroup
+	waiting.Go(func() {
+		for n.NotReady() != "" {
+			if periodic.Sleep(ctx, time.Second) != nil {
+				return
+			}
+		}
+		log.Info("the region is ready, and this node serves it", "node", n.Name())
+	})
+
+	return func() {
+		cancel()
+		waiting.Wait()
+	}
 }
 
 // Close stops the node.
 func (d *Daemon) Close() error {
+	d.stopWaiting()
 	d.stopTuning()
 	return errors.Join(d.Node.Close(), d.stopProfile())
 }

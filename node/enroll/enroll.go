@@ -109,7 +109,8 @@ func Meet(ctx context.Context, h host.Host, line *invitation.Line) (*discover.Fi
 		return nil, fmt.Errorf("%w: %w", invitation.ErrDamaged, err)
 	}
 
-	finder := discover.NewPinnedFinder(h, discover.Pin{Document: line.Document, History: line.History}, line.Region, named)
+	pin := discover.Pin{Document: line.Document, History: line.History}
+	finder := discover.NewPinnedFinder(h, pin, line.Region, named)
 	for deadline := time.Now().Add(patience); ; {
 		_, err := finder.Voter(ctx)
 		if err == nil {

@@ -10,11 +10,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/base32"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math/big"
 	"os"
 	"slices"
 	"strings"
@@ -37,6 +37,7 @@ const (
 	BytesMax     = 8 << 10
 	AddressesMax = 9 // three for each of three voters
 	nameBytesMax = 63
+	base         = 62 // only letters and digits, so that a double click selects a whole line
 )
 
 const checksumBytes = 4
@@ -89,7 +90,8 @@ func (l *Line) String() string {
 
 	body, _ := cbor.Marshal(fields) // it has only bytes and texts
 	sum := sha256.Sum256(body)
-	return Prefix + base64.RawURLEncoding.EncodeToString(append(body, sum[:checksumBytes]...))
+	number := new(big.Int).SetBytes(append(body, sum[:checksumBytes]...)) // a CBOR array never begins with 0
+	return Prefix + number.Text(base)
 }
 
 // packAddresses returns binary multiaddrs. A peer ID is most of an address, so it is left out if it repeats the one
@@ -145,13 +147,13 @@ func Parse(text string) (*Line, error) {
 	}
 
 	text = strings.Join(strings.Fields(text), "")
-	data, err := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(text, Prefix))
-	if err != nil {
+	number, ok := new(big.Int).SetString(strings.TrimPrefix(text, Prefix), base)
+	if !ok {
 		return nil, ErrDamaged
 	}
 
 	var fields encoded
-	if _, err := cbor.UnmarshalFirst(data, &fields); err != nil {
+	if _, err := cbor.UnmarshalFirst(number.Bytes(), &fields); err != nil {
 		return nil, ErrDamaged
 	}
 

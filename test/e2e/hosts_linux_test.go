@@ -188,7 +188,7 @@ func (h *hostsTour) start(step hostStep) *hostWindow {
 // expect waits for a line of the guide, remembers the words to paste, and types the answer if it has one.
 func (h *hostsTour) expect(window *hostWindow, line string) {
 	shown, saysYes := strings.CutSuffix(line, "] y")
-	pattern := pastedWord.ReplaceAllString(regexp.QuoteMeta(shown), `([\w-]{4,})\b`)
+	pattern := pastedWord.ReplaceAllString(regexp.QuoteMeta(shown), `(\w+)`)
 	pattern = strings.Join(strings.Fields(pattern), " +")
 	pattern = strings.ReplaceAll(pattern, anyText, ".*")
 

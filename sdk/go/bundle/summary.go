@@ -23,19 +23,20 @@ type Summary struct {
 }
 
 // Summarize returns what a bundle proves, or nil if it is not valid.
-func Summarize(r *Report) *Summary {
-	if !r.Valid() {
+func Summarize(report *Report) *Summary {
+	if !report.Valid() {
 		return nil
 	}
 
-	entry := r.Entry
+	entry := report.Entry
 	at := time.UnixMilli(entry.ClockMillis()).UTC().Format(time.DateTime)
 	s := &Summary{
 		When:   fmt.Sprintf("%s UTC, as entry %d of region %s", at, entry.Index, entry.Region),
 		Signed: "by region " + entry.Region + " alone",
 	}
-	if len(r.Cosigners) > 0 {
-		s.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again", entry.Region, format.List(r.Cosigners))
+	if len(report.Cosigners) > 0 {
+		s.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again",
+			entry.Region, format.List(report.Cosigners))
 	}
 
 	proof := entry.Envelope
@@ -52,7 +53,7 @@ func Summarize(r *Report) *Summary {
 	}
 
 	s.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
-	s.What = verdict + ": " + request(proof, r.Texts)
+	s.What = verdict + ": " + request(proof, report.Texts)
 	return s
 }
 

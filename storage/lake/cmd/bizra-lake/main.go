@@ -125,7 +125,8 @@ row that differs. With --node or --backup, it also says how far the table is beh
 		"federation document that you trust (file); without it, the first export trusts the node")
 	f.StringArrayVar(&c.options, "option", nil,
 		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
-	f.StringVar(&c.Token, "token", "", "token with the role reader, from \"bizra token create\" (default: $BIZRA_TOKEN)")
+	f.StringVar(&c.Token, "token", "",
+		"token with the role reader, from \"bizra token create\" (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 
 	f = export.Flags()
