@@ -87,7 +87,8 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	}
 
 	if cfg.API.Open && !StaysHere(cfg.HTTP) {
-		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http", cfg.HTTP)
+		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http",
+			cfg.HTTP)
 	}
 	if daemon.stopProfile, err = options.profile(); err != nil {
 		return nil, err
