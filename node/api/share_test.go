@@ -94,7 +94,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 		cfg         api.Config
 		hold, probe string
 	}{
-		"requests": {api.Config{RequestsMax: places}, posting("/v1/proofs", "stall", 0), getting("/v1/policy")},
+		"requests": {api.Config{RequestsMax: places, Open: true}, posting("/v1/proofs", "stall", 0), getting("/v1/policy")},
 		"streams":  {api.Config{StreamsMax: places}, getting("/v1/events"), getting("/v1/events")},
 		"bundles":  {api.Config{BundlesBytesMax: places * tileBytes, Open: true}, tile, tile},
 		"bodies": {
@@ -169,7 +169,7 @@ func TestUnfinishedRequestsKeepNoProofOut(t *testing.T) {
 }
 
 func TestAFloodOfConnectionsReplacesItsOwn(t *testing.T) {
-	inBubble(t, stalling(), api.Config{ConnectionsMax: 8}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+	inBubble(t, stalling(), api.Config{Open: true, ConnectionsMax: 8}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		clients := &crowd{listener: l}
 		defer clients.leave()
 
