@@ -49,9 +49,9 @@ func mentionsIn(name, text string) (lines []string) {
 	}
 
 	// Sentences about the program look like commands.
-	verbs := strings.Fields("is has was does did cannot could will needs")
+	prose := strings.Fields("is has was does did cannot could will needs invitation")
 	for _, m := range found {
-		if !slices.Contains(verbs, strings.Fields(m[1])[0]) {
+		if !slices.Contains(prose, strings.Fields(m[1])[0]) {
 			lines = append(lines, m[1])
 		}
 	}
