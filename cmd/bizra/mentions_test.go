@@ -49,7 +49,7 @@ func mentionsIn(name, text string) (lines []string) {
 	}
 
 	// Sentences about the program look like commands.
-	prose := strings.Fields("is has was does did cannot could will needs invitation")
+	prose := strings.Fields("is has was does did cannot could will needs")
 	for _, m := range found {
 		if !slices.Contains(prose, strings.Fields(m[1])[0]) {
 			lines = append(lines, m[1])
