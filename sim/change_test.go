@@ -227,7 +227,7 @@ func TestFederationChanges(t *testing.T) {
 	}, func(t *testing.T, w *World) {
 		r := rand.New(rand.NewPCG(21, 1))
 		place := func(d *federation.Document, region federation.Region) {
-			d.RemoveRegion(region.Name)
+			d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == region.Name })
 			d.Regions = append(d.Regions, region)
 			slices.SortFunc(d.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
 		}
