@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"errors"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
@@ -106,8 +107,9 @@ func (m *Machine) grantAccess(eval *evaluation) error {
 	operator := federation.Key(eval.env.Sender.PublicKey)
 	forOperator := false
 
+	cosigners := m.doc.Cosigned(m.cfg.Region, eval.act.name, eval.env.Payload.Data, eval.act.cosigned)
 	for i := range batch.Add {
-		if err := m.addItem(&batch.Add[i], operator); err != nil {
+		if err := m.addItem(&batch.Add[i], operator, cosigners); err != nil {
 			return err
 		}
 		forOperator = forOperator || batch.Add[i].Role == grant.Operator
@@ -132,10 +134,15 @@ func (m *Machine) grantAccess(eval *evaluation) error {
 	return m.takeOverAll(batch.From, operator)
 }
 
-func (m *Machine) addItem(item *grant.Item, sender federation.Key) error {
+func (m *Machine) addItem(item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
 	operator := cmp.Or(item.Operator, sender)
 	if !m.region.IsOperator(operator) {
 		return refuse(pci.RejectInvariantFailed, grant.ReasonByDocument)
+	}
+
+	// A login ends with its operator. A thief must not keep one by recording it as that of an operator who stays.
+	if operator != sender && !slices.Contains(cosigners, operator) {
+		return refuse(pci.RejectSignature, grant.ReasonConsent)
 	}
 
 	return m.issueGrant(&grant.Grant{

@@ -268,6 +268,17 @@ func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
 	h.wantRole("", "a", "login")
 }
 
+func TestNobodyGetsALoginInAnotherOperatorsName(t *testing.T) {
+	h := newGatehouse(t)
+	h.setOperators(firstOperator, firstOperator, "stolen")
+	for _, kind := range []grant.Kind{grant.KindKey, grant.KindToken} {
+		item := grant.Item{Kind: kind, Role: grant.Operator, Key: publicKey(string(kind))}
+		item.Operator = publicKey(firstOperator)
+		h.denied(h.adds(item, "stolen"), grant.ReasonConsent)
+		h.accepted(h.adds(item, "stolen", firstOperator))
+	}
+}
+
 func TestAccessProofsAreForOneLedger(t *testing.T) {
 	h := newGatehouse(t)
 	invite := h.invites(pods(grant.Member, 1))
