@@ -15,7 +15,7 @@ const (
 )
 
 // ContactAddresses returns multiaddrs with /p2p of up to three voters, first those that answer. It takes the addresses
-// that the ledger records for a voter, and otherwise those that the node knows.
+// that the ledger records for a voter, and where the node has seen it.
 func ContactAddresses(s *client.Status, peers []client.Peer) []string {
 	seenAt := map[string][]string{s.PeerID: s.Addresses}
 	for i := range peers {
@@ -26,10 +26,7 @@ func ContactAddresses(s *client.Status, peers []client.Peer) []string {
 
 	var answering, silent [][]string
 	for _, v := range s.Voters {
-		addresses := bestAddresses(v.Addresses)
-		if len(addresses) == 0 {
-			addresses = bestAddresses(seenAt[v.PeerID])
-		}
+		addresses := withSeen(bestAddresses(v.Addresses), bestAddresses(seenAt[v.PeerID]))
 		for i := range addresses {
 			addresses[i] += "/p2p/" + v.PeerID
 		}
@@ -45,6 +42,18 @@ func ContactAddresses(s *client.Status, peers []client.Peer) []string {
 
 	voters := slices.Concat(answering, silent)
 	return slices.Concat(voters[:min(len(voters), contactVotersMax)]...)
+}
+
+// withSeen adds where a voter was seen to its recorded addresses, because it may have moved. A name moves with it.
+func withSeen(recorded, seen []string) []string {
+	switch {
+	case len(recorded) == 0:
+		return seen
+	case len(seen) == 0 || strings.HasPrefix(recorded[0], "/dns") || slices.Contains(recorded, seen[0]):
+		return recorded
+	default:
+		return append(recorded[:min(len(recorded), addressesPerVoterMax-1)], seen[0])
+	}
 }
 
 // bestAddresses returns a few multiaddrs of one node, without /p2p. Names outlast IP addresses, so they replace them.
