@@ -240,6 +240,7 @@ func TestARetiredNodeIsNotAlive(t *testing.T) {
 			t.Errorf("the summary of region b is %+v, want %+v", got, want)
 		}
 
+		w.Removed.Store(new(retired.Host.ID()))
 		watcher.Access.SetVoterChanges(map[string]p2p.VoterChanges{"a": {Retired: []peer.ID{retired.Host.ID()}}})
 		if p, r := watcher.sees(t, retired.Host.ID()), watcher.service.Regions()[0]; p.State == "alive" || r.Alive != 3 {
 			t.Errorf("a retired node is seen as %+v, and its region as %+v", p, r)

@@ -143,8 +143,8 @@ func (s *Service) Peers() []Peer {
 		_, known := s.cfg.Access.Document().Region(d.Region)
 		room := max(0, PeersMax-len(listedIn))
 		for _, m := range d.Members[:min(len(d.Members), room)] {
-			if known { // the digest may be older than the document
-				listedIn[p2p.PeerID(m.Node)] = d.Region
+			if id := p2p.PeerID(m.Node); known && !s.cfg.Access.Removed(id) { // the digest may be older than a removal
+				listedIn[id] = d.Region
 			}
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"testing/synctest"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 
 // Net is a federation and its network.
 type Net struct {
+	Removed atomic.Pointer[peer.ID] // a non-voter that has left Raft's configuration
+
 	Fed   *fsmtest.Federation
 	Net   *memnet.Network
 	Nodes map[string][]*Node // by region, voters first
@@ -78,7 +81,13 @@ func New(regions, voters, members int) *Net {
 		}
 
 		ids := IDs(network.Nodes[r.Name])
-		network.SetRaft(r.Name, func() p2p.RaftPeers { return p2p.NewRaftPeers(ids[:voters], ids[voters:]) })
+		network.SetRaft(r.Name, func() p2p.RaftPeers {
+			peers := p2p.NewRaftPeers(ids[:voters], ids[voters:])
+			if removed := network.Removed.Load(); removed != nil {
+				delete(peers.NonVoters, *removed)
+			}
+			return peers
+		})
 	}
 
 	return network
