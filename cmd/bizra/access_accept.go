@@ -216,7 +216,7 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 		return err
 	}
 
-	who := fmt.Sprintf("%s (%s)", invitation.Fingerprint(keys...), visible(newcomer.Name+claimedHost(newcomer)))
+	who := fmt.Sprintf("%s (%s)", invitation.FingerprintOf(keys), visible(newcomer.Name+claimedHost(newcomer)))
 	question := fmt.Sprintf("Accept %s as %s?", who, newcomer.Role)
 	switch {
 	case newcomer.State == string(grant.Orphaned):

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -85,6 +86,9 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 	if err == nil || errors.Is(err, errNotAllowed) {
 		return code
 	}
+
+	// A line in the wrong place must not reach the log of a service or a CI job.
+	err = errors.New(invitation.Mask(err.Error()))
 	if asJSON(cmd) {
 		_ = newJSONEncoder(errOut).Encode(struct {
 			Error string `json:"error"`

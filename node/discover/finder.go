@@ -379,12 +379,14 @@ func (f *Finder) askAll(
 	}
 
 	answers, errs := f.askEach(ctx, ids, grace)
+	complete := map[peer.ID]*response{}
 	for i, id := range ids {
 		results[id] = errs[i]
 		if errs[i] == nil {
-			f.take(id, answers[i])
+			complete[id] = answers[i]
 		}
 	}
+	f.takeAll(ids, complete)
 
 	for _, res := range answers {
 		if res == nil {
@@ -453,21 +455,10 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	return res, err
 }
 
-// take adds the changes from a node that votes before or after them. A removed voter still has the log key, and could
-// send proofs that the region has refused.
+// take adds the changes of an answer, if they count.
 func (f *Finder) take(id peer.ID, res *response) {
-	key, err := p2p.NodeKey(id)
-	if err != nil {
-		return
-	}
-
-	was := f.history
-	namedAtFirst := !was.anchored && slices.ContainsFunc(f.named, func(n peer.AddrInfo) bool { return n.ID == id })
-	next := was.with(res.Changes)
-	if !was.acceptsKey(res.Head.LogKey, next, was.isVoter(key) || id == f.met || namedAtFirst) {
-		next = was
-	}
-	if !was.isVoter(key) && !next.isVoter(key) {
+	next := f.extended(id, res)
+	if next == nil {
 		return
 	}
 
@@ -479,6 +470,48 @@ func (f *Finder) take(id peer.ID, res *response) {
 	defer f.mu.Unlock()
 	f.history = next
 	f.heard = time.Now().Round(0)
+}
+
+// extended returns the history with the changes from a node that votes before or after them, and otherwise nil. A
+// removed voter still has the log key, and could send proofs that the region has refused.
+func (f *Finder) extended(id peer.ID, res *response) *history {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return nil
+	}
+
+	was := f.history
+	namedAtFirst := !was.anchored && slices.ContainsFunc(f.named, func(n peer.AddrInfo) bool { return n.ID == id })
+	next := was.with(res.Changes)
+	if !was.acceptsKey(res.Head.LogKey, next, was.isVoter(key) || id == f.met || namedAtFirst) {
+		next = was
+	}
+	if !was.isVoter(key) && !next.isVoter(key) {
+		return nil
+	}
+	return next
+}
+
+// takeAll takes the answers of some nodes, last those of nodes that an answer removes. A history only grows, so a
+// document that such a node has invented would otherwise stay.
+func (f *Finder) takeAll(ids []peer.ID, answers map[peer.ID]*response) {
+	removed := map[peer.ID]bool{}
+	for id, res := range answers {
+		if next := f.extended(id, res); next != nil {
+			for key, votes := range next.votes {
+				node := p2p.PeerID(key)
+				removed[node] = removed[node] || !votes
+			}
+		}
+	}
+
+	for _, isRemoved := range []bool{false, true} {
+		for _, id := range ids {
+			if res := answers[id]; res != nil && removed[id] == isRemoved {
+				f.take(id, res)
+			}
+		}
+	}
 }
 
 // learn stores addresses. It returns their nodes, and for each whether an address is new.

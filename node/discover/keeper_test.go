@@ -279,3 +279,24 @@ func FuzzStoredVoters(f *testing.F) {
 		}
 	})
 }
+
+// A line can be valid for a year, and names the voters of its first day.
+func TestAVoterRemovedAfterAnInvitationPlantsNoDocument(t *testing.T) {
+	f := fsmtest.New(2, 3)
+	removed, honest, logKey := f.Nodes["a"][0], f.Nodes["a"][1], f.LogKeys["a"]
+	removal := voterChange(f.Operator("a", hour), fsm.VoterRemove, removed.Public())
+
+	onStage(t, f, func(t *testing.T, s *stage) {
+		liar := s.show(removed, logKey, adoption(f), adoption(withLogKey(f, fsmtest.Key("forged"))))
+		voter := s.show(honest, logKey, adoption(f), removal)
+		named := []peer.AddrInfo{{ID: liar}, {ID: voter}}
+
+		finder := NewPinnedFinder(s.cfg.Host, Pin{Document: f.Document.Digest()}, "a", named)
+		if got, err := finder.Voter(t.Context()); err != nil || got != voter {
+			t.Fatalf("the finder chose %v, %v; want %v", got, err, voter)
+		}
+		if got := finder.Document().Version; got != 1 {
+			t.Errorf("the newcomer got the removed voter's version %d of the document, want version 1", got)
+		}
+	})
+}

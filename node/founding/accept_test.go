@@ -39,7 +39,7 @@ func (w *world) apply(name string, invited *invitation.Line, inviter *operate.Op
 	grants, err := inviter.Client.Grants(w.t.Context())
 	w.must(err)
 	for i := range grants {
-		if keys, _ := operate.KeysOf(&grants[i]); invitation.Fingerprint(keys...) == atAdmin && atAdmin == atServer {
+		if keys, _ := operate.KeysOf(&grants[i]); invitation.FingerprintOf(keys) == atAdmin && atAdmin == atServer {
 			org.request = grants[i]
 			return org
 		}

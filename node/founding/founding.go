@@ -92,15 +92,22 @@ func (k keyring) region(name string, server federation.Key, addresses []string) 
 
 // Fingerprint returns the text by which people recognize all keys of a new region.
 func Fingerprint(region *federation.Region) string {
-	var keys [][32]byte
-	for _, key := range region.Keys() {
-		keys = append(keys, key)
+	keys := [][32]byte{
+		invitation.WithPurpose(grant.LogKey, region.LogKey),
+		invitation.WithPurpose(grant.CosignKey, region.CosignKey),
+	}
+	if region.RecoveryKey != (federation.Key{}) {
+		keys = append(keys, invitation.WithPurpose(grant.RecoveryKey, region.RecoveryKey))
+	}
+
+	for _, operator := range region.Operators {
+		keys = append(keys, invitation.WithPurpose(grant.OperatorKey, operator))
+	}
+	for _, login := range region.Logins {
+		keys = append(keys, invitation.WithPurpose(grant.LoginKey, login.Key))
 	}
 	for _, voter := range region.Voters {
 		keys = append(keys, voter.NodeKey)
-	}
-	for _, login := range region.Logins {
-		keys = append(keys, login.Key)
 	}
 	return invitation.Fingerprint(keys...)
 }

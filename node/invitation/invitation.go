@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"math/big"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -244,14 +245,14 @@ func (l *Line) For(roles ...grant.Role) error {
 }
 
 // Fingerprint returns 80 bits that people can compare, such as 7KQ2-M9XD-4TPA-W3HF. The order of the keys does not
-// matter.
+// matter, so all but the newcomer's own must come from [WithPurpose].
 func Fingerprint(keys ...[32]byte) string {
 	const crockford = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // without letters that look like digits
 
 	keys = slices.Clone(keys)
 	slices.SortFunc(keys, func(a, b [32]byte) int { return bytes.Compare(a[:], b[:]) })
 	data := []byte("bizra-fingerprint-v1:")
-	for _, key := range slices.Compact(keys) {
+	for _, key := range keys {
 		data = append(data, key[:]...)
 	}
 
@@ -260,11 +261,23 @@ func Fingerprint(keys ...[32]byte) string {
 	return text[:4] + "-" + text[4:8] + "-" + text[8:12] + "-" + text[12:16]
 }
 
+// WithPurpose returns what stands for a further key in a [Fingerprint]. Without the purpose, a node could show a login
+// key, which has no passphrase, as the operator key.
+func WithPurpose(purpose grant.Purpose, key [32]byte) [32]byte {
+	return sha256.Sum256(append(key[:], purpose...))
+}
+
 // FingerprintOf returns the [Fingerprint] of all keys that a newcomer has brought.
 func FingerprintOf(g *grant.Grant) string {
 	keys := [][32]byte{g.Key}
-	for _, key := range g.Keys {
-		keys = append(keys, key)
+	for purpose, key := range g.Keys {
+		keys = append(keys, WithPurpose(purpose, key))
 	}
 	return Fingerprint(keys...)
+}
+
+// Mask hides the lines in a text, such as an error that quotes an argument.
+func Mask(text string) string {
+	// A shorter word may be a peer ID, and cannot have a whole line.
+	return regexp.MustCompile(Prefix+`[0-9A-Za-z]{56,}`).ReplaceAllString(text, Prefix+"…")
 }

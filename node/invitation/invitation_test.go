@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/grant"
 )
 
@@ -81,4 +82,26 @@ func FuzzLine(f *testing.F) {
 			t.Fatalf("%q is read as %#v, and then as %#v: %v", text, line, again, err)
 		}
 	})
+}
+
+func TestTheFingerprintCoversThePurposes(t *testing.T) {
+	type keys = map[grant.Purpose]federation.Key
+	a, b := federation.Key{1}, federation.Key{2}
+	honest := FingerprintOf(&grant.Grant{Key: a, Keys: keys{grant.OperatorKey: b}})
+	for _, lie := range []*grant.Grant{
+		{Key: b, Keys: keys{grant.OperatorKey: a}},
+		{Key: a, Keys: keys{grant.LogKey: b}},
+		{Key: a, Keys: keys{grant.OperatorKey: b, grant.RecoveryKey: a}},
+	} {
+		if FingerprintOf(lie) == honest {
+			t.Errorf("%v with %v has the honest fingerprint, want another one", lie.Key, lie.Keys)
+		}
+	}
+}
+
+func TestMaskHidesALine(t *testing.T) {
+	const want = `no command "bz1…"`
+	if got := Mask(`no command "` + example().String() + `"`); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 }

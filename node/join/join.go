@@ -207,8 +207,9 @@ func (a *applicant) useLine(ctx context.Context) error {
 	who.Invitation = a.invitation()
 	a.Log.Info("joined "+a.Line.Federation+"/"+a.Line.Region, "name", who.Name, "data_dir", a.home.Dir)
 
-	// A restored home keeps its document, and gets the later ones from the ledger.
-	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Document))
+	// A restored home keeps its document, and gets the later ones from the ledger. A new one trusts no document
+	// that a voter alone could have made.
+	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Finder.Approved()))
 }
 
 // redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node

@@ -50,7 +50,7 @@ func (c *Context) redeem(ctx context.Context, line *invitation.Line, user User) 
 			return err
 		}
 		who.Keys = map[grant.Purpose]pci.Signer{grant.OperatorKey: operator}
-		public = append(public, operator.Public())
+		public = append(public, invitation.WithPurpose(grant.OperatorKey, operator.Public()))
 	}
 
 	h, err := NewHost(key, user.Version)

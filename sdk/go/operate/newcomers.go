@@ -3,7 +3,6 @@ package operate
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -78,16 +77,20 @@ func reportNewcomers(
 	return nil
 }
 
-// KeysOf returns all keys that a newcomer has brought.
-func KeysOf(g *wire.Grant) (keys [][32]byte, err error) {
-	for _, text := range slices.AppendSeq([]string{g.Key}, maps.Values(g.Keys)) {
-		key, err := federation.ParseKey(text)
-		if err != nil {
+// KeysOf returns a grant that has only the keys that a newcomer has brought.
+func KeysOf(g *wire.Grant) (*grant.Grant, error) {
+	own, err := federation.ParseKey(g.Key)
+	if err != nil {
+		return nil, fmt.Errorf("the node's record of %q: %w", g.Name, err)
+	}
+
+	keys := map[grant.Purpose]federation.Key{}
+	for purpose, text := range g.Keys {
+		if keys[grant.Purpose(purpose)], err = federation.ParseKey(text); err != nil {
 			return nil, fmt.Errorf("the node's record of %q: %w", g.Name, err)
 		}
-		keys = append(keys, key)
 	}
-	return keys, nil
+	return &grant.Grant{Key: own, Keys: keys}, nil
 }
 
 // WithOperator returns the next version of a document, in which a newcomer is an operator of a region. It returns nil
