@@ -82,7 +82,7 @@ Cloudflare token|30|v1.0- cfut_
 Postman key|30|PMAK-
 Atlassian token|40|ATATT3 ATCTT3
 Twilio key|30|SK
-region invitation|96|bz1i
+region invitation|96|bz1
 bizra token|40|bizra_
 `
 
