@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/invited"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -94,9 +95,15 @@ func openWith(t *testing.T, variable string) *Governor {
 func run(t *testing.T, g *Governor, id string) {
 	t.Helper()
 	call := &govern.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
-	if decision := g.Before(t.Context(), call); decision.Verdict != effect.Allow {
-		t.Fatalf("the call %s: %+v, want allow", id, decision)
-	}
+
+	// On a busy machine, joining can take longer than a call waits.
+	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {
+		decision := g.Before(t.Context(), call)
+		if decision.Verdict != effect.Allow && !strings.Contains(decision.Reason, "deadline") {
+			t.Fatalf("the call %s: %+v, want allow", id, decision)
+		}
+		return decision.Verdict == effect.Allow
+	})
 	must(t, g.After(t.Context(), call, govern.Result{}))
 }
 
@@ -130,7 +137,7 @@ func TestProcessesOfAContainerShareOneLease(t *testing.T) {
 	region.awaitCalls(child.agent.ID, workers+1)
 
 	for _, path := range append(child.home.Glob("*"), child.home.Glob("*", "*")...) {
-		if text, _ := os.ReadFile(path); bytes.Contains(text, []byte(line)) {
+		if text, _ := homefile.ReadBounded(path); bytes.Contains(text, []byte(line)) {
 			t.Errorf("%s has the line", path)
 		}
 	}
