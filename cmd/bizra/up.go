@@ -191,7 +191,7 @@ Use your agents as before. Next:
   bizra check 'git push --force'    # what bizra would answer
   bizra replay                      # what it would have done in your past sessions
   bizra log                         # what your agents did
-  bizra ui                        # the same in a browser`
+  bizra ui                          # the same in a browser`
 
 type downOptions struct {
 	purge bool

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http"
 	"strings"
 	"time"
 
@@ -147,14 +148,20 @@ func submitApproval(
 	}
 
 	r, err := c.Approve(ctx, g, sender)
+
+	// A team's voter refuses such a key before its state machine does, and would advise a token.
+	problem, answered := errors.AsType[*client.Problem](err)
+	lacksRole := answered && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
+	refused := lacksRole || (err == nil && r.Code == pci.RejectRoleViolation)
+
 	switch {
+	case unregistered && refused:
+		return "", fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
+			region)
 	case err != nil:
 		return "", fmt.Errorf("submit the approval: %w", err)
 	case r.Accepted():
 		return sender.AgentID, nil
-	case unregistered && r.Code == pci.RejectRoleViolation:
-		return "", fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
-			region)
 	case r.Reason == "approves-another-owner":
 		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: "+
 			"its invitation and that of your laptop must name the same --owner", operate.ErrDenied)

@@ -280,7 +280,9 @@ func TestJoinTeam(t *testing.T) {
 	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: the signed proof in the ledger says the same") {
 		t.Errorf("a joined laptop does not check its call against the ledger:\n%s", out)
 	}
-	if _, stderr, code := u.run("bundle", own[1], "--node", node.Ready.HTTP); code != 1 || !strings.Contains(stderr, "Only readers and the agent") {
+	stranger := newUser(t)
+	stranger.must("up", "--yes", "--team", laptopLine(team, node, "bob"))
+	if _, stderr, code := stranger.run("bundle", own[1]); code != 1 || !strings.Contains(stderr, "Only readers and the agent") {
 		t.Errorf("without the agent's key, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 
