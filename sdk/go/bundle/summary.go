@@ -2,6 +2,7 @@ package bundle
 
 import (
 	"fmt"
+	"regexp"
 	"time"
 
 	"github.com/bizra/bizra/fsm/action"
@@ -12,6 +13,9 @@ import (
 
 // textBytesMax limits each text of a proof in a summary.
 const textBytesMax = 200
+
+// keyedDigest matches what the guard signs in place of an input that it does not share.
+var keyedDigest = regexp.MustCompile(`^\{"digest":"[\w:-]+","ref":"[\w.:-]+"\}$`)
 
 // Summary says for people what a valid bundle proves. What contains words that the proof's sender has chosen, so
 // escape it before you print it.
@@ -88,7 +92,10 @@ func step(data pci.Value, texts []detached.Text) string {
 	}
 
 	input, inputWithheld := textOf(data.At("input"), texts)
-	if input != "" {
+	switch {
+	case keyedDigest.MatchString(input):
+		says += ", whose input stayed on the agent's machine"
+	case input != "":
 		says += fmt.Sprintf(" %q", format.Clip(commandOf(input), textBytesMax))
 	}
 
