@@ -88,17 +88,32 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 			listed.Grants = append(listed.Grants, grants[i])
 		}
 	}
-	return show(cmd, listed, func(w io.Writer) { printGrants(w, listed.Grants) })
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return show(cmd, listed, func(w io.Writer) { printGrants(w, listed.Grants, status.Voters) })
 }
 
-func printGrants(w io.Writer, grants []wire.Grant) {
+func printGrants(w io.Writer, grants []wire.Grant, voters []wire.VoterStatus) {
 	fmt.Fprintln(w, "NAME\tROLE\tINVITED BY\tSTATE\tSINCE\tUNTIL")
 	for i := range grants {
 		g := &grants[i]
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
-			g.Name, g.Role, inviterOf(g), grantStateText(g), minuteText(g.Created),
+			g.Name, grantRoleText(g, voters), inviterOf(g), grantStateText(g), minuteText(g.Created),
 			minuteText(cmp.Or(g.Revoked, g.Expires)))
 	}
+}
+
+// grantRoleText returns the role of a grant. For a voter, it adds the name that `bizra status` shows.
+func grantRoleText(g *wire.Grant, voters []wire.VoterStatus) string {
+	for i := range voters {
+		if voters[i].NodeKey == g.Key {
+			return "voter " + voters[i].Name
+		}
+	}
+	return g.Role
 }
 
 // inviterOf names the invitation that admitted a holder among others, or else the operator who answers for it.
@@ -185,7 +200,8 @@ func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
 		g, err := region.Grant(cmd.Context(), name)
 		if err != nil {
 			return ifNotFound(err, "nothing was revoked, because the region knows no %q: "+
-				"`bizra access list` shows the names, and `bizra agent revoke` ends a single agent", name)
+				"`bizra access list` shows the names, `bizra region remove` removes a voter, "+
+				"and `bizra agent revoke` ends a single agent", name)
 		}
 		grants = append(grants, *g)
 	}
@@ -200,9 +216,21 @@ func (opts *accessRevokeOptions) run(cmd *cobra.Command, names []string) error {
 	}
 
 	for i := range grants {
-		if g := &grants[i]; g.Kind == string(grant.KindInvitation) && grant.Role(g.Role).Waits() && g.Uses > 0 {
-			note(cmd, "each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
-		}
+		noteWhatStays(cmd, &grants[i])
 	}
 	return done(cmd, receipt, "revoked %s", strings.Join(names, ", "))
+}
+
+// noteWhatStays names the rights that the revocation of a grant does not end.
+func noteWhatStays(cmd *cobra.Command, g *wire.Grant) {
+	kind := grant.Kind(g.Kind)
+	role := grant.Role(g.Role)
+
+	switch {
+	case kind == grant.KindInvitation && role.Waits() && g.Uses > 0:
+		note(cmd, "each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
+	case kind == grant.KindKey && role == grant.Operator && grant.State(g.State) == grant.Active:
+		note(cmd, "This ends only the login of %s. The operator key, and the access that it gave, stay until "+
+			"`bizra federation propose --remove-operator %s`.", g.Name, g.Operator)
+	}
 }

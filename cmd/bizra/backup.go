@@ -146,15 +146,16 @@ region can continue from this home: "bizra region recover". What the region reco
 It can do without hashes, older certificates and texts that are damaged, and says so.
 
 HOME must be empty or missing, or be the home of a member that has never run.`,
-		Example: `  bizra ledger restore /backup/eu --data-dir eu-4 --operator-key operators/eu.key`,
-		RunE:    opts.run,
+		Example: `  bizra ledger restore /backup/eu --data-dir eu-4
+  bizra ledger restore /backup/eu --data-dir eu-4 --operator-key acme-eu-recovery.key --federation federation.json`,
+		RunE: opts.run,
 	}
 
 	neededFlag(cmd, &opts.home, "data-dir", "home to create for the node", "name the home to create")
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
-		"key file of an operator of the region")
+		"key file of an operator, or the recovery key (default: from your login)")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
-		"federation document that you trust (file); without it, that of the home, or else that of the backup")
+		"federation document that you trust (file); without it, that of your login, the home, or else the backup")
 	return cmd
 }
 
@@ -205,15 +206,19 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		Digest:     fmt.Sprintf("%x", report.Document.Digest()),
 		LogTime:    time.UnixMilli(report.Attested.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
 	}
+
+	keyFlag := ""
+	if opts.operatorKey != "" {
+		keyFlag = " --operator-key " + format.Shell(opts.operatorKey)
+	}
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
 
 If the region still runs:   bizra node --data-dir %s --join LINE    # from "bizra invite member"
-If all its voters are lost: bizra region recover --data-dir %s --backup %s --operator-key %s
+If all its voters are lost: bizra region recover --data-dir %s --backup %s%s
 `,
 		r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(opts.home),
-		format.Shell(opts.home), format.Shell(args[0]),
-		format.Shell(cmp.Or(opts.operatorKey, "FILE")))
+		format.Shell(opts.home), format.Shell(args[0]), keyFlag)
 }
 
 // noteContents says how many texts a backup has, and what is damaged.

@@ -205,7 +205,12 @@ func printAttestation(w io.Writer, status *client.Status) {
 			entries(attestation.Attested), describe.LogTime(attestation.Time.String()))
 	}
 
+	label := "attested"
+	isOnlyRegion := attestation.Needed == 0 && status.Local == nil
 	switch {
+	case isOnlyRegion:
+		label = "signed"
+		certified += "; no other region checks this ledger"
 	case attestation.Needed == 0:
 	case attestation.Waiting > 0:
 		certified += fmt.Sprintf("; %s for the votes of %s",
@@ -219,7 +224,7 @@ func printAttestation(w io.Writer, status *client.Status) {
 		certified += "; all entries are attested"
 	}
 
-	fmt.Fprintf(w, "attested\t%s\n", certified)
+	fmt.Fprintf(w, "%s\t%s\n", label, certified)
 	if len(attestation.Missing) > 0 {
 		fmt.Fprintf(w, "votes missing\t%s\n", strings.Join(attestation.Missing, ", "))
 	}

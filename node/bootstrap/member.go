@@ -8,11 +8,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// NewMember creates a key and a home in the region of an operator, for a backup to be restored in. The node has no
-// rights until it uses an invitation, or the region is recovered from it.
+// NewMember creates a key and a home in the region of an operator or a recovery key, for a backup to be restored in.
+// The node has no rights until it uses an invitation, or the region is recovered from it.
 func NewMember(d *federation.Document, operator federation.Key, dir string) error {
 	for _, r := range d.Regions {
-		if r.IsOperator(operator) {
+		if r.IsOperator(operator) || r.RecoveryKey == operator {
 			who := home.Identity{Version: 1, Name: FolderName(dir), Region: r.Name, Role: home.RoleMember}
 			h := newHome{who, map[string]*pci.PrivateKey{home.FileNodeKey: newKey()}}
 			return fillNewDir(dir, func() error { return h.write(dir, d) })
