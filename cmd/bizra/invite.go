@@ -128,7 +128,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		opts.replace = change.Leaves
 	}
 
-	line, err := opts.newLine(cmd.Context(), region, status, role)
+	line, err := opts.newLine(cmd.Context(), operator, status, role)
 	if err != nil {
 		return err
 	}
@@ -162,16 +162,21 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 
 // newLine returns a line with a new secret, for the region of a status.
 func (opts *inviteOptions) newLine(
-	ctx context.Context, region *client.Client, status *client.Status, role grant.Role,
+	ctx context.Context, operator *operate.Operator, status *client.Status, role grant.Role,
 ) (*invitation.Line, error) {
 	line := &invitation.Line{Role: role, Federation: status.Federation, Region: status.Region, Addresses: opts.address}
 	_, _ = rand.Read(line.Secret[:]) // it never fails
 
-	document, err := hex.DecodeString(status.Document.Digest)
+	document, _, err := operate.InForce(ctx, operator.Client)
 	if err != nil {
-		return nil, fmt.Errorf("the node's digest of the federation document: %w", err)
+		return nil, err
 	}
-	copy(line.Document[:], document)
+
+	// The newcomer trusts whichever document the line names.
+	line.Document = document.Digest()
+	if err := operator.Confirm(ctx, line.Document); err != nil {
+		return nil, err
+	}
 
 	history, err := hex.DecodeString(status.VoterHistory)
 	if err != nil {
@@ -183,7 +188,7 @@ func (opts *inviteOptions) newLine(
 		return line, nil
 	}
 
-	known, err := region.Peers(ctx)
+	known, err := operator.Client.Peers(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -44,6 +45,13 @@ func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client)
 		}
 	}
 	o = &operate.Operator{Client: region, Note: noter(cmd), Accepted: adviseBackup}
+	o.Confirm = func(ctx context.Context, digest [32]byte) error {
+		mine, err := loginOf(cmd)
+		if mine == nil {
+			return err
+		}
+		return mine.Confirm(ctx, region, digest)
+	}
 
 	o.Key, err = openOperatorKey(cmd, opts.operatorKey)
 	if err == nil && len(opts.cosigner) > 0 {

@@ -149,6 +149,16 @@ func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
 				t.Errorf("signed by %s: pinned version %d (%v), want %d", name, pinned.Version, followed, c.want)
 			}
 		}
+
+		fresh := loggedIn(t, c.was.Document)
+		shown := c.was.Next(fsmtest.Stricter).Document
+		if err := fresh.Confirm(t.Context(), region, shown.Digest()); (err == nil) != (c.want == 2) {
+			t.Errorf("signed by %s: Confirm returned %v, want an error only for an unpinned document", name, err)
+		}
+		invented := c.was.Next(fsmtest.Unlimited).Document
+		if fresh.Confirm(t.Context(), region, invented.Digest()) == nil {
+			t.Errorf("signed by %s: Confirm accepted a document that nobody signed, want an error", name)
+		}
 	}
 }
 

@@ -42,6 +42,28 @@ func (c *Context) pin(document *federation.Document) error {
 	return c.write(fileDocument, document.Canonical())
 }
 
+// Confirm returns an error unless a digest is that of the pinned document, or of a successor with the signatures that
+// it needs. Call it before you sign a change of a node's document, or name that in an invitation: one voter may lie.
+func (c *Context) Confirm(ctx context.Context, region *client.Client, digest [32]byte) error {
+	if c.hasPinned(digest) {
+		return nil
+	}
+	if err := c.follow(ctx, region); err != nil {
+		return fmt.Errorf("verify the node's federation document: %w", err)
+	}
+	if !c.hasPinned(digest) {
+		return fmt.Errorf("the node shows the federation document %.8x…, which does not follow that of context %s: "+
+			"try again, as it may just have changed. If the region was restored, run `bizra login --node MULTIADDR`",
+			digest, c.Name)
+	}
+	return nil
+}
+
+func (c *Context) hasPinned(digest [32]byte) bool {
+	pinned, err := c.Document()
+	return err == nil && pinned.Digest() == digest
+}
+
 // follow pins the successors of the pinned document. Each needs the same signatures as in a bundle. The word of the
 // region's voters and operators is not enough, because a verifier relies on a quorum of the regions.
 func (c *Context) follow(ctx context.Context, region *client.Client) error {

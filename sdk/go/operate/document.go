@@ -77,6 +77,13 @@ type Proposal struct {
 // Propose puts the next document in force. In a federation of several regions, it approves the document for the
 // operator's region instead. The errors are those of [Operator.Do].
 func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
+	// The operator has seen only the changes, and signs all that next takes over from was.
+	if o.Confirm != nil {
+		if err := o.Confirm(ctx, was.Digest()); err != nil {
+			return Proposal{}, err
+		}
+	}
+
 	digest := digestOf(next)
 	send := func(actionName string) (*client.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}

@@ -24,6 +24,10 @@ type Operator struct {
 	Signed    *federation.Cosigners
 	Cosigners []pci.Signer
 
+	// Confirm returns an error if the operator does not trust the document with a digest. If it is nil, the operator
+	// trusts the node.
+	Confirm func(ctx context.Context, digest [32]byte) error
+
 	Note     func(format string, args ...any) // receives remarks for the operator; may be nil
 	Accepted func(Action)                     // is called for each action that the region accepts; may be nil
 }
