@@ -191,7 +191,8 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.A
 		record, err = region.Agent(ctx, agentID)
 	}
 
-	if errors.Is(err, client.ErrNotFound) && o.settings.TeamInvitation() != "" {
+	lacksAgent := errors.Is(err, client.ErrNotFound) || (err == nil && record.Inactive)
+	if lacksAgent && o.settings.TeamInvitation() != "" {
 		if err := o.register(ctx, region, agentID); err != nil {
 			return client.Agent{}, err
 		}

@@ -36,19 +36,29 @@ func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue
 	return nil
 }
 
-// register registers an agent if the laptop may do that, and the region has never known the agent's id.
+// register registers an agent if the laptop may do that, and the region does not have it.
 func (o *Outbox) register(ctx context.Context, region *client.Client, agentID string) error {
 	if o.settings.TeamInvitation() == "" {
 		return nil
 	}
-	if _, err := region.Agent(ctx, agentID); !errors.Is(err, client.ErrNotFound) {
+	known, err := region.Agent(ctx, agentID)
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
+	found := err == nil
 
 	key, err := o.settings.Key(agentID)
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, unusableKey(err))
 	}
+
+	// A laptop that joins again under its old name finds its agents' ids with the keys that have ended. The region
+	// decides whether new keys may have them.
+	hasEndedKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
+	if found && !hasEndedKey {
+		return nil
+	}
+
 	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
 		return grant.RegisterDraft(document, name, laptop, agentID, key)
 	}

@@ -80,7 +80,7 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 		t.Errorf("bizra token create exits with %d, and prints %q and %q; want no variables that lead to that program",
 			code, stdout, stderr)
 	}
-	if list := u.must("token", "create", "--role", "models", "--name", "list"); strings.Contains(list, "planner") {
+	if list := u.must("access", "list", "--role", "models"); strings.Contains(list, "planner") {
 		t.Errorf("the token stays:\n%s", list)
 	}
 }
@@ -124,7 +124,7 @@ func TestPoolOfPeers(t *testing.T) {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))
 	}
 	r.MustBizra(append(command("pay"), "--node", voter.Ready.HTTP)...)
-	consumer.must(command("issue")...)
+	consumer.must(command("buy")...)
 
 	const prompt = "hold on, what is the capital of France?"
 	first := ask(prompt)
