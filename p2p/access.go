@@ -250,6 +250,10 @@ func (a *Access) Role(p peer.ID) Role {
 		return Foreign
 	}
 	if _, err := a.cfg.Member(p); err == nil {
+		// A voter checks the heartbeats of all members, also of those that are connected to other voters.
+		if !a.cfg.NoRaft() {
+			_ = a.admit(p) // it has just been a member
+		}
 		return Member
 	}
 	if a.cfg.Client(p) {

@@ -111,13 +111,15 @@ func (s *Server) Member(id peer.ID) (until time.Time, err error) {
 // Answer implements [p2p.PeerManagerConfig.Applications].
 func (s *Server) Answer(ctx context.Context, from p2p.Applicant) (p2p.Answer, error) {
 	standing, err := s.decide(ctx, from)
-	if refused, ok := errors.AsType[*refusal](err); ok {
-		return p2p.Answer{Standing: p2p.Standing{Reason: refused.reason}, Refusal: refused.sentence}, nil
-	}
-
 	answer := p2p.Answer{Standing: standing, Region: s.cfg.Region}
 	if from.Document {
 		answer.Document = s.cfg.Node.Document().Canonical()
+	}
+
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		answer.Standing = p2p.Standing{Reason: refused.reason}
+		answer.Refusal = refused.sentence
+		return answer, nil
 	}
 	return answer, err
 }

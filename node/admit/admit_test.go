@@ -199,6 +199,9 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 			t.Fatal("the pod is a member after an hour without a renewal")
 		}
 
+		// Another pod takes the place, and lets it lapse too.
+		r.want(t, true, "other", r.joining(t, "other", "pods"))
+		<-time.After(time.Hour)
 		voter.down.Store(false)
 		<-time.After(time.Minute)
 		r.want(t, true, "pod", p2p.Application{})

@@ -130,6 +130,12 @@ func (l *Lease) change(
 	}()
 
 	before, err := Apply(ctx, l.Host, voter, p2p.Application{Document: true})
+
+	// The ledger forgets a lapsed holder when another one joins.
+	if before.Standing.Reason == grant.ReasonUnknown {
+		before.Standing = Standing{State: grant.Lapsed, Reason: grant.ReasonLapsed, Leased: true}
+		err = nil
+	}
 	if err != nil || !before.Standing.Leased {
 		return before.Standing, err
 	}

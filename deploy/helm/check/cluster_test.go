@@ -170,7 +170,10 @@ func (c *cluster) await(t *testing.T, script, want string) {
 func (c *cluster) follow(t *testing.T, heading string) {
 	t.Helper()
 	for _, script := range commands(t, "kubernetes.md", heading) {
-		c.run(t, script)
+		// No pod runs here, so no region can give a login, an invitation or a token.
+		if !strings.Contains(script, "port-forward") {
+			c.run(t, strings.NewReplacer("bizra invite", "echo", "bizra token create", "echo").Replace(script))
+		}
 	}
 }
 
