@@ -81,7 +81,8 @@ func TestLaptopUsesAnyVoter(t *testing.T) {
 		u.call(fmt.Sprint("c", i), "go test ./...")
 		u.awaitRecorded(r.Others(down)[0].Client(), i+1)
 		if i == 0 { // a command with several multiaddrs skips the first, too
-			r.MustBizra("submit", "--node", down.Ready.Address+","+r.Voters[1].Ready.Address, "--key", r.Operator, "--sign-only", writePayload(t, r))
+			key := filepath.Join(u.home, ".bizra", "keys", "ada.claude-code.key")
+			r.MustBizra("submit", "--node", down.Ready.Address+","+r.Voters[1].Ready.Address, "--key", key, "--sign-only", writePayload(t, r))
 		}
 		down.Start()
 		down.AwaitReady()

@@ -138,6 +138,10 @@ func TestPoolOfPeers(t *testing.T) {
 	call := consumer.awaitAnswer(proof)
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
 	consumer.says(0, `^pool +bob +up +m `, "models", "list")
+
+	// A receipt is a text in the region, which only readers get.
+	reader := operateAt(r, voter, "token", "create", "--name", "auditor", "--role", "reader")
+	consumer.env = append(consumer.env, "BIZRA_TOKEN="+strings.TrimSpace(reader))
 	checkAudits(t, consumer, model, proof)
 	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
