@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -47,7 +48,8 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	awaitReady(t, voter)
-	member := startNode(t, memberHome(t, fed, voter), voter.Addresses()...)
+	operator := fed.Operator("a", time.Now().UnixMilli())
+	member := startNode(t, memberHome(t, fed, operator, voter), voter.Addresses()...)
 	awaitReady(t, member)
 	closeNode(t, member)
 	closeNode(t, voter)

@@ -131,7 +131,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	}
 
 	nodes[2] = startNode(t, dir)
-	nodes = append(nodes, startNode(t, memberHome(t, fed, nodes[0]), nodes[0].Addresses()...))
+	nodes = append(nodes, startNode(t, memberHome(t, fed, operator, nodes[0]), nodes[0].Addresses()...))
 	defer func() {
 		for _, n := range nodes {
 			closeNode(t, n)
@@ -153,14 +153,17 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 }
 
 // memberHome returns the home of a new member of region a.
-func memberHome(t *testing.T, fed *fsmtest.Federation, voter *Node) string {
+func memberHome(t *testing.T, fed *fsmtest.Federation, operator *fsmtest.Sender, voter *Node) string {
 	t.Helper()
 	dir, key := t.TempDir(), fsmtest.Key("member")
 	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key.Public()}}}
-	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
+	proof := operator.Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
 	check.Eventually(t, check.Patience, "the region admits the member", func() bool {
 		decided, err := voter.Submit(t.Context(), [][]byte{proof.Canonical()})
-		return err == nil && decided[0].Receipt.Accepted()
+		if err == nil && !decided[0].Receipt.Accepted() {
+			t.Fatalf("the region denies the member: %+v", decided[0])
+		}
+		return err == nil
 	})
 
 	identity, err := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})

@@ -63,7 +63,7 @@ func TestPeersFitTheTerminal(t *testing.T) {
 	})
 
 	out := laidOut(text.String(), 120)
-	if longestLine(out) > 120 || !strings.Contains(out, addresses[0]) || !strings.Contains(out, addresses[1]) {
-		t.Errorf("want at most 120 columns and whole addresses:\n%s", out)
+	if longestLine(out) > 120 || !strings.Contains(out, addresses[0]) || strings.Contains(out, addresses[1]) {
+		t.Errorf("want at most 120 columns and one whole address:\n%s", out)
 	}
 }

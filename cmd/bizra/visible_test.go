@@ -62,12 +62,12 @@ func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
 	bizra("", "keygen", "--out", key)
 	const bad = `\u001b[2K\u001b]52;c;aWQK\u0007\u009b\u202e\r\nforged line`
 	bizra(`{"action":"session.open","data":{"session":"s","reason":"`+bad+`"}}`, "submit", "--node", n.URL, "--key", key, "--texts", "plain")
-	if out := bizra("", "session", "history", "s", "--node", n.URL); !strings.Contains(out, "forged line") {
+	if out := bizra("", "session", "show", "s", "--node", n.URL); !strings.Contains(out, "forged line") {
 		t.Fatalf("the region did not take the text: %s", out)
 	}
 
 	for _, command := range []string{
-		"session history s", "session show s", "session list", "events --from 0 --limit 1 --kind receipt", "agent list",
+		"session show s", "session list", "ledger watch --from 0 --limit 1 --kind receipt", "agent list",
 	} {
 		for _, form := range []string{"--json=false", "--json"} {
 			if out := bizra("", append(strings.Fields(command), form, "--node", n.URL)...); strings.ContainsAny(out, "\x1b\x07\u009b\u202e\r") || strings.Contains(out, "\nforged") {

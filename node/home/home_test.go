@@ -19,7 +19,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 		says   string
 	}{
 		"no home": {
-			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --join",
+			func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --init",
 		},
 		"newer home": {
 			func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra",

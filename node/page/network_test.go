@@ -167,7 +167,7 @@ func TestNetworkOfAFederation(t *testing.T) {
 	for _, want := range []string{
 		"4 of 6 regions sign, and a certificate needs 5.", "New entries get no certificate", "p99; median 4 ms",
 		`href="/network/evidence/liar"`,
-		"bizra invite laptop<", "--address /ip4/192.0.2.1/tcp/4420/p2p/12D3<",
+		"bizra invite laptop<", "bizra invite member<",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q", want)

@@ -137,7 +137,7 @@ func TestMemberIsRestored(t *testing.T) {
 		t.Errorf("recover ended with %d although the region runs: %q", code, said)
 	}
 
-	reader.Start("--join", r.Voters[0].Ready.Address)
+	reader.Start("--join", r.InviteMember(r.Voters[0], r.Operator))
 	reader.AwaitReady()
 	checkVoters(t, append([]*Node{reader}, r.Voters...), record.Acked())
 	if log := reader.Log(); strings.Contains(log, "differs from its region") {

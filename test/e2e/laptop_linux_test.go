@@ -64,8 +64,8 @@ func TestVariableNamesAnotherLedger(t *testing.T) {
 		t.Errorf("bizra log show must use the ledger of the call, and name it in its commands:\n%s", out)
 	}
 
-	for _, command := range []string{"log", "status", "memory"} {
-		if screen, _ := u.terminal(nil, command); !strings.Contains(screen, "$BIZRA_NODE.") {
+	for _, command := range []string{"log", "status", "memory search"} {
+		if screen, _ := u.terminal(nil, strings.Fields(command)...); !strings.Contains(screen, "$BIZRA_NODE.") {
 			t.Errorf("bizra %s does not say whose ledger it shows:\n%s", command, screen)
 		}
 	}
