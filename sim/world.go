@@ -113,21 +113,21 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 
 // startAll starts the voters, and then the members that they have admitted.
 func (w *World) startAll(ctx context.Context) error {
-	began := time.Now()
 	voters := slices.DeleteFunc(w.All(), func(n *Node) bool { return !n.Votes })
 	members := slices.DeleteFunc(w.All(), func(n *Node) bool { return n.Votes })
 
-	if err := w.startInTime(ctx, began, voters); err != nil {
+	if err := w.startInTime(ctx, voters); err != nil {
 		return err
 	}
 	if err := w.grantMembers(ctx); err != nil {
 		return err
 	}
-	return w.startInTime(ctx, began, members)
+	return w.startInTime(ctx, members)
 }
 
-// startInTime starts each node at its time after began.
-func (w *World) startInTime(ctx context.Context, began time.Time, nodes []*Node) error {
+// startInTime starts each node at its time from now on.
+func (w *World) startInTime(ctx context.Context, nodes []*Node) error {
+	began := time.Now()
 	slices.SortStableFunc(nodes, func(a, b *Node) int {
 		return cmp.Compare(w.cfg.startsAfter(a), w.cfg.startsAfter(b))
 	})
