@@ -179,25 +179,36 @@ func TestALoneFounderIsReplaced(t *testing.T) {
 	})
 }
 
-// A voter that was down while all others were replaced accepts a leader that neither its Raft nor its ledger knows.
+// A voter that was down while all others were replaced accepts a leader that neither its Raft nor its ledger knows. If
+// the region needs its vote, it also elects one.
 func TestAVoterWakesAmongStrangers(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
-		a := slices.Clone(w.Nodes("a"))
-		sleeper := a[2]
-		noError(t, sleeper.Stop())
-		w.quiet(t, 10*time.Second)
+	for name, stopped := range map[string][]int{"follows": {0, 1}, "votes": {0, 1, 3}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+				a := slices.Clone(w.Nodes("a"))
+				sleeper := a[2]
+				noError(t, sleeper.Stop())
+				w.quiet(t, 10*time.Second)
 
-		for i, op := range []string{fsm.VoterAdd, fsm.VoterAdd, fsm.VoterRemove, fsm.VoterRemove} {
-			n := a[(3+i)%len(a)]
-			noError(t, refusal(a[3].submit(t.Context(), w.voterProof(op, n, n.key))))
-			w.quiet(t, 15*time.Second)
-		}
+				for i, op := range []string{fsm.VoterAdd, fsm.VoterAdd, fsm.VoterRemove, fsm.VoterRemove} {
+					n := a[(3+i)%len(a)]
+					noError(t, refusal(a[3].submit(t.Context(), w.voterProof(op, n, n.key))))
+					w.quiet(t, 15*time.Second)
+				}
+				if servers := a[4].Running().RaftStatus().Servers; len(servers) != 3 {
+					t.Fatalf("after two additions and two removals, Raft has %v, want three voters", servers)
+				}
 
-		noError(t, a[0].Stop())
-		noError(t, a[1].Stop())
-		noError(t, sleeper.Start(t.Context()))
-		w.within(t, time.Minute, "the voter to catch up", func() bool { return sleeper.lists(a[4].key) })
-	})
+				for _, i := range stopped {
+					noError(t, a[i].Stop())
+				}
+				w.quiet(t, 10*time.Second)
+
+				noError(t, sleeper.Start(t.Context()))
+				w.within(t, time.Minute, "the voter to catch up", func() bool { return sleeper.lists(a[4].key) })
+			})
+		})
+	}
 }
 
 func TestARetiredFounderCannotRead(t *testing.T) {

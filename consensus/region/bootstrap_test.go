@@ -305,7 +305,7 @@ func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 	})
 }
 
-func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
+func TestWhatAKnownVoterMaySend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
 			cfg.KnownVoter = func(id raft.ServerID) bool { return id == "node-9" }
@@ -320,8 +320,10 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 			{"node-9", nil, true},
 			{"node-9", &raft.AppendEntriesRequest{}, true},
 			{"node-9", &raft.InstallSnapshotRequest{}, true},
-			{"node-9", &raft.RequestVoteRequest{}, false},
-			{"node-9", &raft.RequestPreVoteRequest{}, false},
+			{"node-9", &raft.RequestVoteRequest{}, true},
+			{"node-8", &raft.RequestVoteRequest{}, false},
+			{"node-9", &raft.RequestPreVoteRequest{}, true},
+			{"node-8", &raft.RequestPreVoteRequest{}, false},
 			{"node-9", &raft.TimeoutNowRequest{}, false},
 			{"node-8", &raft.AppendEntriesRequest{}, false},
 			{"node-1", &raft.RequestVoteRequest{}, true},
@@ -332,6 +334,32 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 		}
 
 		c.stop()
+	})
+}
+
+// Raft sees such candidates under the same ID, and must still tell them apart.
+func TestKnownVotersGetOneVoteInATerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
+			cfg.KnownVoter = func(raft.ServerID) bool { return true }
+		})
+		c.start()
+		defer c.stop()
+		voter := c.leader(10 * time.Second).id
+
+		for i, id := range []raft.ServerID{"node-8", "node-9"} {
+			candidate := newTestTransport(transportConfig{Network: &memNode{c.net, id}})
+			request := &raft.RequestVoteRequest{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte(id), Addr: []byte(id)},
+				Term:      100, LastLogTerm: 99, LeadershipTransfer: true,
+			}
+
+			var answer raft.RequestVoteResponse
+			err := candidate.RequestVote(voter, raft.ServerAddress(voter), request, &answer)
+			if err := errors.Join(err, candidate.Close()); err != nil || answer.Granted != (i == 0) {
+				t.Errorf("%s got the vote: %v, %v; want that only the first candidate does", id, answer.Granted, err)
+			}
+		}
 	})
 }
 

@@ -31,7 +31,7 @@ type Config struct {
 
 	// KnownVoter reports whether a peer is a voter by evidence other than Raft's configuration. A voter whose log is
 	// behind may not know the current leader yet, and could never learn of it if it refused its entries. Such a peer
-	// may send entries and snapshots, but not request votes. KnownVoter must not block.
+	// may send entries and snapshots, and request votes. KnownVoter must not block.
 	KnownVoter func(id raft.ServerID) bool
 	// MayVote is called before Raft starts if the home already has a log. last is the index of its last entry. An
 	// error prevents the start; it says why this voter must not vote again.

@@ -312,8 +312,15 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 		return nil
 	}
 
-	// Raft votes for any candidate while it has no configuration, so these peers may not request votes.
-	switch command.(type) {
+	switch request := command.(type) {
+	case *raft.RequestVoteRequest:
+		if r.admitCandidate(from, &request.RPCHeader, latest) {
+			return nil
+		}
+	case *raft.RequestPreVoteRequest:
+		if r.admitCandidate(from, &request.RPCHeader, latest) {
+			return nil
+		}
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
 		sendsToAddedNode := !names(latest, r.id) && slices.Contains(senders, from)
 		if sendsToAddedNode || r.cfg.KnownVoter(from) {
@@ -325,6 +332,25 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 		return errors.New("this node does not know the region's voters yet")
 	}
 	return errors.New("not one of the region's voters")
+}
+
+// admitCandidate reports whether a peer that Raft does not know as a voter may request this node's vote. It may have
+// become a voter while this node was down, and the region may have no majority without this node.
+//
+// Raft's dissertation (section 4.1) requires such votes, but the library refuses them. It looks up the header's ID in
+// its configuration, and gives the vote to the header's address. So admitCandidate replaces the ID with a voter's.
+func (r *Region) admitCandidate(from raft.ServerID, header *raft.RPCHeader, latest raft.Configuration) bool {
+	if !names(latest, r.id) || !r.cfg.KnownVoter(from) {
+		return false
+	}
+
+	for _, s := range latest.Servers {
+		if s.Suffrage == raft.Voter {
+			header.ID = []byte(s.ID)
+			return true
+		}
+	}
+	return false
 }
 
 func isVoter(c raft.Configuration, id raft.ServerID) bool {

@@ -289,7 +289,7 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 
 	var errs []error
 	for _, id := range to {
-		err := v.cfg.Region.LeadershipTransfer(ctx, id)
+		err := v.handOver(ctx, id)
 		if err == nil {
 			return nil
 		}
@@ -297,6 +297,18 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 	}
 
 	return errors.Join(errs...)
+}
+
+// handOver transfers leadership to a voter if that responds. An attempt with a stopped one makes Raft refuse writes and
+// other transfers, and a repeated one can block until Raft's backoff for that voter ends.
+func (v *Voters) handOver(ctx context.Context, to raft.ServerID) error {
+	probe, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+
+	if !v.alive(probe, to) {
+		return fmt.Errorf("%s does not respond, so it cannot lead: start it, or replace it", to)
+	}
+	return v.cfg.Region.LeadershipTransfer(ctx, to)
 }
 
 // caughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost them
@@ -386,7 +398,7 @@ func (v *Voters) tryTransfer() bool {
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
 
-	if err := v.cfg.Region.LeadershipTransfer(ctx, t.to); err != nil {
+	if err := v.handOver(ctx, t.to); err != nil {
 		t.tries++
 		if t.tries < transferTriesMax {
 			t.next = time.Now().Add(v.cfg.retryMin)

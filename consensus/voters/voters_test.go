@@ -275,7 +275,7 @@ func TestVotersTransfer(t *testing.T) {
 		"to a voter":     {to: "B", lead: "B", tries: 1},
 		"to itself":      {to: "A", lead: "A"},
 		"that fails":     {to: "B", err: errors.New("no luck"), lead: "A", tries: transferTriesMax},
-		"to one stopped": {to: "C", lead: "A", tries: transferTriesMax},
+		"to one stopped": {to: "C", lead: "A"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
