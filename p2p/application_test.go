@@ -5,9 +5,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestApplicationsAreBoundedAndAnswersPrintable(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 1)
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, fsmtest.Key("member"))
 	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{

@@ -61,7 +61,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := "node --data-dir home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0\nbye\n"
+	want := "node --data-dir home --listen /ip4/127.0.0.1/tcp/0 --http 127.0.0.1:0 --open-http\nbye\n"
 	if got := n.Log(); got != want || n.ExitCode() != 0 {
 		t.Errorf("it logged %q, exit code %d", got, n.ExitCode())
 	}
@@ -98,8 +98,8 @@ func TestNodeFails(t *testing.T) {
 			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, "no room",
 		},
 		"says something else": {
-			"echo hello; " + forever,
-			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, `"hello"`,
+			"echo listening hello; " + forever,
+			func(n *proc.Node, ctx context.Context) error { _, err := n.Ready(ctx); return err }, `"listening hello"`,
 		},
 		"does not end well": {
 			"trap 'exit 3' TERM\n" + ready + forever,

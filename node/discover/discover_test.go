@@ -219,6 +219,8 @@ func FuzzChanges(f *testing.F) {
 	testhosts.Seed(f, res)
 	f.Add(NewFinder(nil, fed.Document, "a", nil, nil).State())
 	f.Fuzz(func(t *testing.T, text []byte) {
+		Covers(text, text)
+
 		finder := NewFinder(nil, fed.Document, "a", nil, text)
 		var res response
 		if p2p.Unmarshal(text, &res) == nil {

@@ -187,6 +187,8 @@ func TestThiefOfTheFirstLine(t *testing.T) {
 
 // This test needs real hosts: in memory, nobody can answer at another's address.
 func TestFalseServerGetsNoSecret(t *testing.T) {
+	check.E2E(t)
+
 	impostor, err := p2p.NewHost(p2p.Config{Key: newKey(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -222,7 +221,7 @@ func (s *regionView) voterProblems() (list []Problem) {
 	}
 
 	// A laptop and `bizra dev` listen only on loopback, where more voters would fail together.
-	if voters > 0 && voters < votersAdvised && !p2p.OnLoopback(s.Addresses) {
+	if voters > 0 && voters < votersAdvised && slices.ContainsFunc(s.Addresses, leavesTheMachine) {
 		list = append(list, Problem{
 			thisWeek,
 			"Region " + s.Region + " has only " + format.Count(voters, "voter", "voters") + ", so none may fail",
@@ -329,4 +328,9 @@ func (s *regionView) federationProblems() (list []Problem) {
 			"Ask the operators of these regions.")
 	}
 	return list
+}
+
+// leavesTheMachine reports whether a multiaddr is not one of the loopback interface.
+func leavesTheMachine(address string) bool {
+	return !strings.HasPrefix(address, "/ip4/127.") && !strings.HasPrefix(address, "/ip6/::1/")
 }

@@ -181,6 +181,8 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 }
 
 func TestFewVotersAreAProblemOnlyOnServers(t *testing.T) {
+	check.E2E(t)
+
 	for _, c := range []struct {
 		address      string
 		voters, want int

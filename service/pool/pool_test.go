@@ -169,7 +169,7 @@ func TestWhoMayUseASharedModel(t *testing.T) {
 	}{
 		"unknown agent":    {func(r *region) { r.agent.AgentID = "bob" }, 403, "bizra up --team"},
 		"another key":      {func(r *region) { r.agent.PublicKey = strings.Repeat("1", 64) }, 403, "not registered"},
-		"revoked":          {func(r *region) { r.agent.Revoked = 1 }, 403, "revoked"},
+		"revoked":          {func(r *region) { r.agent.Inactive = true }, 403, "revoked"},
 		"chose its owner":  {func(r *region) { r.agent.SelfRegistered = true }, 403, "not registered"},
 		"no license":       {func(r *region) { r.holder.Licenses = nil }, 402, buy},
 		"another resource": {func(r *region) { r.license.Resource = "gpu" }, 402, buy},

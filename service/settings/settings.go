@@ -108,7 +108,10 @@ func (s *Settings) Path(parts ...string) string {
 // Connect returns a client for the nodes of the configuration. It sets cfg.URLs.
 func (s *Settings) Connect(cfg client.Config) *client.Client {
 	cfg.URLs = s.Nodes()
-	cfg.HTTPClient = cmp.Or(s.shared.region, cfg.HTTPClient)
+	if s.shared != nil && s.shared.region != nil {
+		cfg.HTTPClient = s.shared.region
+	}
+
 	cfg.UserAgent = cmp.Or(cfg.UserAgent, "bizra-hook")
 	cfg.Keys = s.Keys
 	cfg.Token = cmp.Or(cfg.Token, tokenFor(cfg.URLs))

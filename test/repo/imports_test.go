@@ -115,7 +115,7 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "sdk/go/bundle",
-		only:     "fsm fsm/certificate fsm/checkpoint fsm/federation",
+		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/federation internal/format pci",
 		never:    network,
 		why:      "a bundle is checked offline, with only the federation document",
 	},
@@ -342,13 +342,14 @@ func TestLakeIsApart(t *testing.T) {
 	}
 
 	for target, want := range map[string]bool{
-		"build":    false,
-		"up":       false,
-		"demo":     false,
-		"test":     false,
-		"test-e2e": false,
-		"install":  true,
-		"image":    true,
+		"build":        false,
+		"up":           false,
+		"demo":         false,
+		"test":         false,
+		"test-e2e":     false,
+		"install":      false,
+		"install-lake": true,
+		"image":        true,
 	} {
 		out, err := exec.Command("make", "-C", repository, "--dry-run", target).CombinedOutput()
 		if got := strings.Contains(string(out), "./cmd/bizra-lake"); err != nil || got != want {

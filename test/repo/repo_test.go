@@ -240,7 +240,7 @@ func TestSecurityNamesTests(t *testing.T) {
 // unfuzzedDecoders compares the source files that decode bytes with a document's table. Its rows have the form
 // | `folder` | what | `file.go`, … | `FuzzTarget`, … |, where a target in another folder is written folder.FuzzTarget.
 func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []string) {
-	decodes := regexp.MustCompile(`json\.(Unmarshal|NewDecoder)\(|\.Unmarshal\(|yaml\.NewDecoder\(|BigEndian\.Uint|pem\.Decode\(|pci\.(Parse|Decode|DecodeCanonical)\(|` +
+	decodes := regexp.MustCompile(`json\.(Unmarshal|NewDecoder)\(|\.Unmarshal(First)?\(|yaml\.NewDecoder\(|BigEndian\.Uint|pem\.Decode\(|pci\.(Parse|Decode|DecodeCanonical)\(|` +
 		`pci\.Decoder\b|tlog\.Parse|note\.Open\(|torchwood\.(Parse|Read)|ReadMessage\(`)
 	declaration := regexp.MustCompile(`(?m)^func (Fuzz\w+)\(`)
 	decoders, targets := map[string]bool{}, map[string]bool{}

@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/detached"
@@ -41,4 +42,19 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 			t.Errorf("the input %q is told as %s, want %s", c.input, got, c.want)
 		}
 	}
+}
+
+func FuzzCommandOf(f *testing.F) {
+	f.Add(`{"command":"ls"}`)
+	f.Fuzz(func(t *testing.T, input string) {
+		command := commandOf(input)
+		if command == input {
+			return
+		}
+
+		var fields map[string]string
+		if json.Unmarshal([]byte(input), &fields) != nil || len(fields) != 1 || fields["command"] != command {
+			t.Errorf("the input %q is shown as %q, want all of it", input, command)
+		}
+	})
 }
