@@ -230,33 +230,33 @@ func (a *Access) Document() *federation.Document {
 }
 
 // Role returns the current role of a peer.
-func (a *Access) Role(p peer.ID) Role {
+func (a *Access) Role(id peer.ID) Role {
 	listed := a.listed.Load()
 
 	raft, known := a.cfg.Raft()
-	if role := a.roleOf(p, listed, raft, known); role != Stranger {
+	if role := a.roleOf(id, listed, raft, known); role != Stranger {
 		return role
 	}
 
 	// A region retires a key only for itself. If another region lists it, it is still a voter there.
-	if listed.retiredBy(p, a.cfg.Region) && len(a.claims(p)) == 0 {
+	if listed.retiredBy(id, a.cfg.Region) && len(a.claims(id)) == 0 {
 		return Stranger
 	}
 
-	if a.remembers(p) {
+	if a.remembers(id) {
 		return Member
 	}
-	if len(a.claims(p)) > 0 {
+	if len(a.claims(id)) > 0 {
 		return Foreign
 	}
-	if _, err := a.cfg.Member(p); err == nil {
+	if _, err := a.cfg.Member(id); err == nil {
 		// A voter checks the heartbeats of all members, also of those that are connected to other voters.
 		if !a.cfg.NoRaft() {
-			_ = a.admit(p) // it has just been a member
+			_ = a.admit(id) // it has just been a member
 		}
 		return Member
 	}
-	if a.cfg.Client(p) {
+	if a.cfg.Client(id) {
 		return Client
 	}
 	return Stranger

@@ -75,8 +75,8 @@ func (opts *acceptOptions) confirmRegions(
 // explainUnaccepted adds the command that continues with the remaining requests.
 func (opts *acceptOptions) explainUnaccepted(cmd *cobra.Command, err error, remaining []wire.Grant) error {
 	resume := acceptCommand(remaining[0].Name, opts.replace)
-	for i := range remaining[1:] {
-		resume += " " + format.Shell(remaining[i+1].Name)
+	for _, request := range remaining[1:] {
+		resume += " " + format.Shell(request.Name)
 	}
 
 	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -50,7 +50,7 @@ secret. By default it works once, within an hour.
   laptop    a person's machine, with its agents
   agent     a program or a container that submits proofs
   reader    a person who reads entries and texts
-  operator  a person who operates this region
+  operator  a person who changes voters, rules and access
   region    another organization's region
 
 Voters, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the fingerprint
@@ -178,11 +178,9 @@ func (opts *inviteOptions) newLine(
 		return nil, err
 	}
 
-	history, err := hex.DecodeString(status.VoterHistory)
-	if err != nil {
-		return nil, fmt.Errorf("the node's digest of the history of voters: %w", err)
+	if status.VoterHistory != "" && !pci.DecodeHex(line.History[:], status.VoterHistory) {
+		return nil, fmt.Errorf("node %s has sent no valid digest of the history of voters", status.Node)
 	}
-	copy(line.History[:], history)
 
 	if len(line.Addresses) > 0 {
 		return line, nil

@@ -22,7 +22,7 @@ import (
 )
 
 // passphraseVariable gives scripts a way to unlock the operator key of a context.
-const passphraseVariable = "BIZRA_PASSPHRASE" //nolint:gosec // the name, not a passphrase
+const passphraseVariable = "BIZRA_PASSPHRASE"
 
 type loginOptions struct {
 	operatorKey string

@@ -31,7 +31,7 @@ func checkMention(root *cobra.Command, line string) error {
 	}
 
 	for _, word := range rest {
-		if m := flagName.FindStringSubmatch(word); m != nil && m[1] != "help" && command.Flag(m[1]) == nil {
+		if m := flagName.FindStringSubmatch(word); len(m) > 1 && m[1] != "help" && command.Flag(m[1]) == nil {
 			return fmt.Errorf("`%s` has no flag %s", command.CommandPath(), m[0])
 		}
 	}

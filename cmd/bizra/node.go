@@ -142,14 +142,6 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 	})
 }
 
-// parsePin returns the digest in --pin, or nil.
-func parsePin(text string) (pin *[32]byte, err error) {
-	if text != "" {
-		return daemon.ParsePin(text)
-	}
-	return pin, nil
-}
-
 // listening is the line that a node prints when it listens. Its region may not exist yet.
 type listening struct {
 	Node      string   `json:"node"`

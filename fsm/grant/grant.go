@@ -9,7 +9,6 @@ import (
 	"crypto/sha256"
 	"encoding/base32"
 	"fmt"
-	"strings"
 
 	"github.com/bizra/bizra/fsm/federation"
 )
@@ -210,7 +209,8 @@ func (g *Grant) HolderName(key federation.Key) string {
 
 // NameFor returns a name that ends with eight characters of a key, such as pods-x7k2m4ab.
 func NameFor(prefix string, key federation.Key) string {
-	return prefix + "-" + strings.ToLower(base32.StdEncoding.EncodeToString(key[:5]))
+	lowerCase := base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567")
+	return prefix + "-" + lowerCase.EncodeToString(key[:5])
 }
 
 // AgentPrefix returns what the ids of a laptop's later agents begin with. The name of a laptop has no dot.

@@ -243,7 +243,7 @@ func (k *Keeper) askAny(region string, voters []fsm.Voter) (errs error) {
 		return k.takeOwn()
 	}
 
-	for _, i := range rand.Perm(len(voters)) {
+	for _, i := range rand.Perm(len(voters)) { //nolint:gosec // spreads the load
 		id := p2p.PeerID(voters[i].NodeKey)
 		if id == k.cfg.Host.ID() {
 			continue
@@ -299,7 +299,7 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 		return k.ctx.Err()
 	}
 
-	version := fmt.Sprint(document.Version, res.Head.Signature)
+	version := fmt.Sprintf("%d %x", document.Version, res.Head.Signature)
 	k.mu.Lock()
 	repeated := k.taken[region] == version
 	k.mu.Unlock()

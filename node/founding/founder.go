@@ -173,7 +173,7 @@ func (f *Founder) prepare(ctx context.Context, own *login.Context) (*login.Conte
 		return nil, errors.Join(err, own.Remove()) // nobody knows its keys yet
 	}
 
-	text, err := json.Marshal(sent{Request: *req, Joins: joins}) //nolint:gosec // the secret is not set yet
+	text, err := json.Marshal(sent{Request: *req, Joins: joins}) // the secret is not set yet
 	if err != nil {
 		return nil, err
 	}

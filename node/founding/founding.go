@@ -127,7 +127,10 @@ func firstDocument(name string, rules []byte, region *federation.Region) (*feder
 	}
 
 	doc := &federation.Document{Version: 1, Name: name, Constitution: *law, Regions: []federation.Region{*region}}
-	return doc, doc.Check()
+	if err := doc.Check(); err != nil {
+		return nil, err
+	}
+	return doc, nil
 }
 
 // withoutRepeats returns a function that calls note unless the text is the same as last time.

@@ -127,7 +127,8 @@ func (s Store) Import(ctx context.Context, to Target, req Request) (*Context, er
 	}
 
 	admitted.Document = to.Document
-	return c, c.Finish(admitted)
+	err = c.Finish(admitted)
+	return c, err
 }
 
 // Move gives a context new addresses, after all voters that it knew have gone. The first must lead to a voter that the

@@ -110,11 +110,7 @@ func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *Handler) bundle(r *http.Request) ([]byte, error) {
-	q, err := h.newRequest(r)
-	if err != nil {
-		return nil, err
-	}
-
+	q := h.newRequest(r)
 	region := h.cfg.Region.WithToken(q.token)
 	id := r.PathValue("id")
 	switch one, _ := subjectOf(r); one {

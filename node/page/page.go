@@ -250,7 +250,7 @@ func (f *frame) Wide() bool { return len(f.Section.Tabs) > 0 }
 // Urgent reports whether a problem needs a person now.
 func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
 
-func (h *Handler) newRequest(r *http.Request) (*request, error) {
+func (h *Handler) newRequest(r *http.Request) *request {
 	req := &request{
 		Request:  r,
 		calls:    h.cfg.Calls,
@@ -259,7 +259,7 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 		state:    h.region.get(r.Context()),
 	}
 	if req.calls != nil {
-		return req, nil
+		return req
 	}
 	if req.logFlags == "" {
 		req.logFlags = "--node " + format.Shell(addressOf(r))
@@ -272,7 +272,7 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 
 	req.calls = h.cfg.Region.Calls(token)
 	req.token = token
-	return req, nil
+	return req
 }
 
 // addressOf returns the node's address as the browser uses it.
@@ -311,11 +311,8 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	var behind atomic.Pointer[client.IndexLag]
 	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag client.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
 
-	q, err := h.newRequest(r)
-	var shown *content
-	if err == nil {
-		shown, err = v(q)
-	}
+	q := h.newRequest(r)
+	shown, err := v(q)
 	if err != nil {
 		shown = h.failed(r, err)
 	}

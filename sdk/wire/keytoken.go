@@ -16,7 +16,7 @@ const (
 	KeyTokenLongest = 7 * 24 * time.Hour
 	// KeyTokenBytesMax is the largest size of a key token.
 	KeyTokenBytesMax = 256
-	keyTokenDomain   = "bizra-reader-v1"
+	keyTokenDomain   = "bizra-reader-v1" //nolint:gosec // no secret
 )
 
 // ErrKeyToken indicates an invalid key token.

@@ -27,7 +27,7 @@ import (
 //   - "admin$ # …" returns to the host's last command. Until then that keeps running, as `bizra node` always does.
 //     Every other command must succeed before the next one begins.
 var (
-	hostsBlock  = regexp.MustCompile("(?ms)^```console hosts\n(.*?)^```$")
+	hostsBlock  = regexp.MustCompile("(?s)```console hosts\n(.*?)```")
 	hostsPrompt = regexp.MustCompile(`^([a-z0-9-]+)\$ +(.*)`)
 	pastedWord  = regexp.MustCompile(`\b(?:bz1\w*|[0-9a-f]{4})…`)
 )

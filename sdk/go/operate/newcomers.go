@@ -112,7 +112,10 @@ func WithOperator(was *federation.Document, region string, newcomer *wire.Grant)
 
 	own.Operators = append(own.Operators, key)
 	slices.SortFunc(own.Operators, federation.Key.Compare)
-	return next, next.Check()
+	if err := next.Check(); err != nil {
+		return nil, err
+	}
+	return next, nil
 }
 
 // FindOperator returns the key of a present or former operator. name is the name of a login of that operator, or the

@@ -40,6 +40,7 @@ func New(t testing.TB) *Network {
 	unshare := []string{"--user", "--map-root-user", "--net", "--uts"}
 	probe := exec.Command("unshare", append(unshare, "ip", "link", "add", "lan", "type", "bridge")...) //nolint:gosec // constants
 	if out, err := probe.CombinedOutput(); err != nil {
+		//nolint:forbidigo // many containers and some distributions forbid user namespaces
 		t.Skipf("this test needs network namespaces, and the programs unshare and ip: %v: %s", err, out)
 	}
 
