@@ -152,7 +152,7 @@ func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 	rec := Receipt{
 		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,
 		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
-		AgentID: e.Envelope.Sender.AgentID, Details: out.Details,
+		AgentID: e.Envelope.Sender.AgentID, Details: out.Details, AheadMillis: e.AheadMillis,
 	}
 	if out.Reason == reasonPolicy && con != nil {
 		rec.PolicyHash = con.PolicyHash()

@@ -28,6 +28,8 @@ type Receipt struct {
 	Repeated bool    `cbor:"14,keyasint,omitempty"` // a retry got the receipt of the first attempt
 	// PolicyHash is the hash of the constitution in force, if the proof was denied because it names another one.
 	PolicyHash string `cbor:"20,keyasint,omitempty"`
+	// AheadMillis is how far TimeMillis is ahead of the leader's clock.
+	AheadMillis int64 `cbor:"29,keyasint,omitempty"`
 }
 
 // Accepted reports whether the proof passed every gate and took effect.
@@ -72,6 +74,9 @@ func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 	if r.HasEntry {
 		shown.Index = &r.Index
 		shown.Time = outcome.Time(r.TimeMillis)
+	}
+	if r.AheadMillis != 0 {
+		shown.ClockTime = outcome.Time(r.TimeMillis - r.AheadMillis)
 	}
 	return shown
 }

@@ -6,6 +6,7 @@
 package outcome
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -59,10 +60,12 @@ type Receipt struct {
 	Message    string   `json:"message"`          // a sentence for people: what happened and what to do
 	Region     string   `json:"region"`
 	// of the entry in the region's ledger; nil if there is none
-	Index   *int64 `json:"index" jsonschema:"nullable"`
-	Time    Time   `json:"time,omitempty"`
-	Action  string `json:"action,omitempty"`
-	AgentID string `json:"agent_id,omitempty"`
+	Index *int64 `json:"index" jsonschema:"nullable"`
+	Time  Time   `json:"time,omitempty"` // log time
+	// the time of day by the region's clock; left out unless log time is ahead of it
+	ClockTime Time   `json:"clock_time,omitempty"`
+	Action    string `json:"action,omitempty"`
+	AgentID   string `json:"agent_id,omitempty"`
 	Details
 	Finality string `json:"finality"`
 	Repeated bool   `json:"repeated"` // a retry got the receipt of the first attempt
@@ -72,6 +75,9 @@ type Receipt struct {
 
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
+
+// Recorded returns the time of day at which the region recorded the proof, or 0 if it has no entry.
+func (r *Receipt) Recorded() Time { return cmp.Or(r.ClockTime, r.Time) }
 
 // Err returns nil for an accepted proof, or else a [*pci.Reject] with the receipt's code and message.
 func (r *Receipt) Err() error {

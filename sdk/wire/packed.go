@@ -37,7 +37,7 @@ func CanPack(r *Receipt) bool {
 	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
 	overspent := r.Budget != nil && r.Budget.Over != nil
 
-	return r.Accepted() && r.Details == usual && !hasGaps && !overspent
+	return r.Accepted() && r.Details == usual && !hasGaps && !overspent && r.ClockTime == 0
 }
 
 // AppendPacked appends the packed form of a receipt for which [CanPack] is true.

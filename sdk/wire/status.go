@@ -40,6 +40,8 @@ type Status struct {
 	Disk    *DiskStatus    `json:"disk,omitempty"`    // on a voter
 	Twins   []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
 
+	// how far this node's clock is ahead of the median of the voters' clocks
+	ClockMillis int64 `json:"clock_ms,omitempty"`
 	// the node could not apply its configuration at the last SIGHUP; its log says why
 	ReloadFailed bool `json:"reload_failed,omitempty"`
 	// the last request to the embedding endpoint failed, so memories are found by their words alone
@@ -148,6 +150,10 @@ type LedgerStatus struct {
 	Root    string       `json:"root"`
 	LogTime outcome.Time `json:"log_time,omitempty"` // of the last entry, RFC 3339
 	Seal    *SealStatus  `json:"seal,omitempty"`     // the newest
+
+	// AheadMillis is how far log time is ahead of the region's clock now, because that clock was once ahead.
+	AheadMillis int64        `json:"ahead_ms,omitempty"`
+	AheadUntil  outcome.Time `json:"ahead_until,omitempty"` // when the clock will have caught up
 }
 
 // SealStatus describes a seal.
