@@ -312,6 +312,7 @@ func (n *Node) startPeerManager() (err error) {
 
 func (n *Node) startStatus() error {
 	n.status = &status.Reporter{
+		ClockOff:    n.metrics.ClockOff,
 		Program:     n.cfg.Version,
 		Started:     n.started,
 		Home:        n.home,

@@ -117,8 +117,8 @@ func NewHost(cfg Config) (host.Host, error) {
 		libp2p.NoListenAddrs, // listens below, because libp2p ignores addresses that fail if one of them works
 		// With SO_REUSEPORT, a second node on the same port would silently take half of the connections.
 		libp2p.Transport(tcp.NewTCPTransport, tcp.DisableReuseport(), tcp.WithDialerForAddr(dialerFor)),
-		libp2p.Transport(libp2pquic.NewTransport),
-		libp2p.Security(libp2ptls.ID, libp2ptls.New),
+		libp2p.Transport(libp2pquic.NewTransport, libp2pquic.WithTLSIdentityOption(alwaysValid())),
+		libp2p.Security(libp2ptls.ID, newTLSTransport),
 		libp2p.Security(noise.ID, noise.New),
 		libp2p.ResourceManager(resources),
 		libp2p.ConnectionManager(conns),

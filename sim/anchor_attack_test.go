@@ -67,22 +67,31 @@ func (l *linked) anchorsWithoutAChain() {
 	}
 }
 
-// Two federations that are each other's parent have no root. They anchor at the usual rate, and claim nothing.
+// Two federations that are each other's parent have no root. They stop anchoring and say why, until one is the root.
 func TestACycleReachesNoRoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		first, second := anchoredPair(t, oneVoter(), oneVoter())
+		first, second := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
 		atRoot := second.status("a").RootSize
 		first.must(first.Nodes("a")[0].Stop())
 		first.parent = second
 		first.must(first.registered().Nodes("a")[0].Start(t.Context()))
 		<-time.After(2 * time.Minute)
+
 		for l, want := range map[*linked]int64{first: 0, second: atRoot} {
-			anchors, refused := l.fromChildren(action.ChildAnchor)
-			if s := l.status("a"); s.RootSize != want || anchors < 2 || anchors > 20 || refused > 0 {
-				t.Errorf("%s accepted %d anchors and refused %d; its status is %+v, want %d entries at the root",
-					l.name, anchors, refused, s, want)
+			before, _ := l.fromChildren(action.ChildAnchor)
+			<-time.After(2 * time.Minute)
+			if after, refused := l.fromChildren(action.ChildAnchor); after != before || refused > 0 {
+				t.Errorf("%s accepted %d more anchors and refused %d, want none", l.name, after-before, refused)
+			}
+			if s := l.status("a"); s.RootSize != want || !strings.Contains(s.Error, "its own ancestor") {
+				t.Errorf("%s has the status %+v, want the cycle and %d entries at the root", l.name, s, want)
 			}
 		}
+
+		first.must(first.Nodes("a")[0].Stop())
+		first.parent = nil
+		first.must(first.Nodes("a")[0].Start(t.Context()))
+		second.reachesRoot("a", 3*time.Minute)
 	})
 }
 

@@ -1,8 +1,12 @@
 package sim
 
 import (
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/node/page"
 )
 
 // TestARegionWhoseClocksWereAheadServesAgain: most clocks of a region, and those of its agents, are ahead for 25 s.
@@ -56,5 +60,36 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 		t.Logf("attested after %v", w.attested(t, time.Minute, region, last))
 		w.attestedAt(t, time.Minute, region, last)
 		w.othersGoOn(t)
+	})
+}
+
+// problemsOf returns the titles of the problems that `bizra status` and `bizra doctor` show for a node.
+func (l *linked) problemsOf(n *Node) (titles []string) {
+	l.t.Helper()
+	status, err := l.reader(n).Status(l.t.Context())
+	l.must(err)
+	for _, problem := range page.Problems(status) {
+		titles = append(titles, problem.Title)
+	}
+	return titles
+}
+
+func TestANodeWithAWrongClockBlamesItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := startLinked(t, "acme", nil, 0, Config{Regions: 1, Voters: 3, Members: 1})
+		for _, n := range l.Nodes("a") {
+			for _, ahead := range []time.Duration{3 * time.Hour, -3 * time.Hour, 0} {
+				n.machine.clock.Store(int64(ahead))
+				<-time.After(20 * time.Second)
+
+				var want []string
+				if ahead != 0 {
+					want = []string{"The clock of " + n.Name() + " is wrong"}
+				}
+				if got := l.problemsOf(n); !slices.Equal(got, want) {
+					t.Errorf("%s is %v ahead, and reports %q, want %q", n.Name(), ahead, got, want)
+				}
+			}
+		}
 	})
 }

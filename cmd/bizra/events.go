@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 type eventsOptions struct {
@@ -104,7 +103,7 @@ func printEvent(out io.Writer, event *client.Event, raw bool) error {
 	case client.EventReceipt:
 		r := event.Receipt
 		text = fmt.Sprintf("%s %d  %s by %s: %s",
-			describe.LogTime(r.Time.String()), event.Index, r.Action, r.AgentID, r.Name)
+			r.Recorded(), event.Index, r.Action, r.AgentID, r.Name)
 		if r.Session != "" {
 			text += ", session " + r.Session
 		}

@@ -189,6 +189,8 @@ const givenBack = `WARNING: what the region took away after %s is valid again.
 Start the node where agents cannot reach it, and first repeat
   - revocations of logins, tokens, members and laptops ("bizra access revoke"),
   - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra ledger erase"),
+  - removals of children ("bizra federation child remove") and of memories ("bizra memory forget"),
+  - ends of standing approvals ("bizra approve --end"),
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
 Approvals and credits that were used since then can be used again. All invitations are closed.`
 
@@ -253,7 +255,7 @@ func (opts *regionRecoverOptions) confirmLosses(
 				"To keep them, name a backup with --backup")
 	}
 
-	note(cmd, givenBack, report.LogTime)
+	note(cmd, givenBack, report.ClockTime)
 	if !opts.yes {
 		if err := describeRecovery(cmd.ErrOrStderr(), report); err != nil {
 			return err

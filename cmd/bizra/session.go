@@ -137,7 +137,7 @@ func traceOf(cmd *cobra.Command, region *client.Client, session string) *client.
 
 func printSession(w io.Writer, session *shownSession) {
 	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n",
-		session.ID, session.Region, session.Opened, session.Opener)
+		session.ID, session.Region, describe.LogTime(session.Opened.String()), session.Opener)
 	if len(session.Agents) > 0 {
 		fmt.Fprintf(w, "also changed by %s\n", strings.Join(session.Agents, ", "))
 	}
@@ -201,7 +201,8 @@ func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, 
 func printSessions(w io.Writer, all *client.Sessions) {
 	fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
 	for _, s := range all.Sessions {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes, s.Opened, s.Opener)
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes,
+			describe.LogTime(s.Opened.String()), s.Opener)
 	}
 }
 

@@ -12,20 +12,26 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
+// ClockOffMax is how far a clock may differ from the median of the voters' clocks.
+const ClockOffMax = 2 * time.Second
+
 const (
 	clockInterval         = 5 * time.Second // between comparisons
-	clockOffMax           = 2 * time.Second // difference to the median of the voters' clocks
 	clockTimeout          = time.Second     // for one request; a slower answer is too imprecise
 	clockSoftTimeout      = 200 * time.Millisecond
-	clockJumpMax          = clockOffMax // between the wall clock and the monotonic clock since the last comparison
+	clockJumpMax          = ClockOffMax // between the wall clock and the monotonic clock since the last comparison
 	clockTransferInterval = 10 * time.Second
 )
 
-// clockOffset returns how far the median of all voters' clocks is ahead of this node's clock. If the number of clocks
-// is even, it uses the one of the two in the middle that is closer to this node's, because one other clock alone may
-// be wrong.
+// clockOffset returns how far the median of all voters' clocks is ahead of this voter's clock.
 func clockOffset(others []time.Duration) time.Duration {
-	offsets := append(slices.Clone(others), 0)
+	return MedianClock(append(slices.Clone(others), 0))
+}
+
+// MedianClock sorts the offsets of one or more clocks from this node's, and returns their median. If their number is
+// even, it uses the one of the two in the middle that is closer to this node's, because one other clock alone may be
+// wrong.
+func MedianClock(offsets []time.Duration) time.Duration {
 	slices.Sort(offsets)
 	low := offsets[(len(offsets)-1)/2]
 	high := offsets[len(offsets)/2]
@@ -126,7 +132,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 		r.bestClock.Store(closest.of)
 	}
 
-	if offset.Abs() <= clockOffMax {
+	if offset.Abs() <= ClockOffMax {
 		r.cfg.Hooks.ClockOff(0)
 		r.lastGoodClock.Store(sample)
 		return nil
@@ -134,7 +140,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 
 	r.cfg.Hooks.ClockOff(-offset)
 	return fmt.Errorf("%w: by %v from their median, at most %v. Correct the wrong clocks (chrony, ntpd): %s",
-		ErrClockOff, -offset.Round(time.Millisecond), clockOffMax, r.clocksText(clocks))
+		ErrClockOff, -offset.Round(time.Millisecond), ClockOffMax, r.clocksText(clocks))
 }
 
 func (r *Region) clocksText(clocks []clock) string {

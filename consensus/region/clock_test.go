@@ -98,7 +98,7 @@ func TestOneWrongClockStampsNothing(t *testing.T) {
 					}
 
 					stamped++
-					if ahead.Abs() > clockOffMax {
+					if ahead.Abs() > ClockOffMax {
 						t.Fatalf("proof %d was stamped %v ahead", p, ahead)
 					}
 				}

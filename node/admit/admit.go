@@ -299,6 +299,9 @@ func (s *Server) submit(ctx context.Context, proof *pci.Envelope) error {
 		return refusef("%v", decided[0].Reject)
 	case receipt.Accepted() || receipt.Reason == grant.ReasonUnchanged:
 		return nil
+	case receipt.Code == pci.RejectTimestampStale || receipt.Code == pci.RejectTimestampFuture:
+		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
+			receipt.Reason)
 	case receipt.Code == pci.RejectPolicyMismatch:
 		return &p2p.Fault{Code: "document", Detail: "the federation document has just changed"}
 	default:

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -222,5 +223,27 @@ func FuzzApplication(f *testing.F) {
 			copy(asked.Proof[int(at)%len(asked.Proof):], change)
 			r.want(t, false, "thief", asked)
 		})
+	})
+}
+
+func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		secret := fsmtest.Key("pods")
+		who := grant.Newcomer{Role: grant.Member, Key: fsmtest.Key("node")}
+		for _, ahead := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
+			draft, err1 := grant.JoinDraft(r.Document(), "a", secret.Public(), who)
+			draft.Timestamp = time.Now().Add(ahead)
+			proof, err2 := pci.Sign(draft, secret)
+			if err := errors.Join(err1, err2); err != nil {
+				t.Fatal(err)
+			}
+
+			asked := p2p.Applicant{Application: p2p.Application{Proof: proof.Canonical()}, ID: idOf("node")}
+			answer, err := r.server.Answer(t.Context(), asked)
+			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
+				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)
+			}
+		}
+		r.want(t, true, "node", r.joining(t, "node", "pods"))
 	})
 }

@@ -114,6 +114,7 @@ type Config struct {
 type Relay struct {
 	cfg     Config
 	clients []*client.Client
+	mark    int64 // stands for this region in a lineage
 	server  *p2p.Server
 	failed  prometheus.Counter
 	task    periodic.Task
@@ -143,6 +144,7 @@ func Start(cfg Config) (*Relay, error) {
 	cfg.Parent.Interval = cmp.Or(cfg.Parent.Interval, IntervalDefault)
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Relay{cfg: cfg, clients: clients, cancel: cancel, writing: make(chan struct{}, 1)}
+	r.mark = rand.Int64N(markMax) //nolint:gosec // ChaCha8 with a seed from the system
 	r.registerMetrics()
 	if len(clients) > 0 {
 		r.at = rand.IntN(len(clients)) //nolint:gosec // spreads the children over the parent's nodes

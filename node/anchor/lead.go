@@ -24,6 +24,9 @@ const (
 	// and gets a chain under the root's newest document.
 	connLasts  = time.Minute
 	tokenLasts = 5 * time.Minute // also allows for clocks that differ
+
+	lineageMax = 32      // the longest cycle that is found
+	markMax    = 1 << 53 // JSON keeps such numbers exact
 )
 
 // errRefused marks errors that another node of the parent would not cure. Their text says what to do.
@@ -188,7 +191,26 @@ func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error)
 	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusForbidden {
 		return &wire.Link{Document: p.ChildDocument}, fmt.Errorf("%w: %w", errRefused, p)
 	}
-	return link, err
+	if err != nil {
+		return link, err
+	}
+	return link, r.descendFrom(link.Lineage)
+}
+
+// descendFrom passes the parent's lineage on to the children, and fails if this region is in it. In a cycle, each
+// anchor would cause the next one for ever.
+//
+// A lineage has random marks, which travel only downward. With names, a distant ancestor could stop a region's anchors
+// by naming it, and so could a namesake.
+func (r *Relay) descendFrom(ancestors []int64) error {
+	lineage := append([]int64{r.mark}, ancestors[:min(len(ancestors), lineageMax-1)]...)
+	r.update(func(s *Status) { s.Lineage = lineage })
+
+	if at := slices.Index(ancestors, r.mark); at >= 0 {
+		return fmt.Errorf("%w: this region is its own ancestor, in a cycle of %d parents without a root: "+
+			"choose one federation as the root, and start its voters without --parent", errRefused, at+1)
+	}
+	return nil
 }
 
 // poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make

@@ -24,7 +24,8 @@ const (
 
 // Status says how far a region's ledger has reached the root. It is immutable.
 type Status struct {
-	Parent *wire.ParentStatus // nil if the federation is the root
+	Parent  *wire.ParentStatus // nil if the federation is the root
+	Lineage []int64            // for the children; see [wire.Link]
 
 	chain  *certificate.AnchorChain // nil before the first one, and at the root
 	root   [32]byte                 // of the ledger that chain leads to
@@ -178,6 +179,7 @@ func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 	res.Parent.RootSize = next.Parent.RootSize
 	res.Parent.Path = next.Parent.Path
 	next.Parent = res.Parent
+	next.Lineage = res.Lineage
 	if res.Chain == nil {
 		return &next, nil
 	}
@@ -190,8 +192,9 @@ type request struct {
 }
 
 type response struct {
-	Parent *wire.ParentStatus `cbor:"1,keyasint,omitempty"`
-	Chain  []byte             `cbor:"2,keyasint,omitempty"` // left out if the caller has it
+	Parent  *wire.ParentStatus `cbor:"1,keyasint,omitempty"`
+	Chain   []byte             `cbor:"2,keyasint,omitempty"` // left out if the caller has it
+	Lineage []int64            `cbor:"3,keyasint,omitempty"`
 }
 
 // serve answers the other nodes of the region.
@@ -216,7 +219,7 @@ func (r *Relay) answerStatus(ctx context.Context, _ peer.ID, req *request) (*res
 		return nil, err
 	}
 	if string(req.Have) == string(s.digest[:]) {
-		return &response{Parent: s.Parent}, nil
+		return &response{Parent: s.Parent, Lineage: s.Lineage}, nil
 	}
-	return &response{s.Parent, s.text}, nil
+	return &response{s.Parent, s.text, s.Lineage}, nil
 }

@@ -51,7 +51,10 @@ func (s *Server) entryRoutes() []route {
 			pageLimit()).
 			or(http.StatusNotFound).showing(),
 		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them",
-			wire.GateCounts{}, s.gateCounts, since, until, timeStep()).
+			wire.GateCounts{}, s.gateCounts,
+			param{in: inQuery, name: sinceParam, date: true, about: "Only proofs from this time of day on"},
+			param{in: inQuery, name: untilParam, date: true, about: "Only proofs before this time of day"},
+			timeStep()).
 			or(http.StatusNotFound),
 		get(access.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first",
 			wire.ActiveSessions{}, s.activeSessions,

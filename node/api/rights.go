@@ -174,7 +174,11 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 			role)
 	}
 
-	if key, err := wire.CheckKeyToken(credential, s.cfg.Origin, time.Now()); err == nil {
+	switch key, err := wire.CheckKeyToken(credential, s.cfg.Origin, time.Now()); {
+	case errors.Is(err, wire.ErrKeyTokenTime):
+		return id, unauthorized("The token is %v. This node's clock says %s. Check both clocks, and sign a new token.",
+			err, time.Now().UTC().Format(time.RFC3339))
+	case err == nil:
 		return id, failf(http.StatusForbidden,
 			"This token only proves key %x, and gives no role. Ask an operator of the region for the role %v.",
 			key, role)

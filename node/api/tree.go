@@ -129,7 +129,7 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		link := wire.Link{Document: child.Document, Anchor: anchorOf(last)}
+		link := wire.Link{Document: child.Document, Anchor: anchorOf(last), Lineage: standing.Lineage}
 		if have := a.number(haveParam, 0); last.Size > have {
 			link.Chain, err = v.chainOf(standing, child.Name, last, a[pendingParam], have)
 		}

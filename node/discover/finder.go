@@ -207,7 +207,7 @@ func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
 			return // another call has connected meanwhile
 		}
 		failed := len(f.up) == 0 && (f.rounds != rounds || time.Since(f.asked) < askAgain)
-		if !failed && (time.Since(f.heard) >= awayAfter || !f.connectNext(ctx)) {
+		if !failed && (time.Since(f.heard).Abs() >= awayAfter || !f.connectNext(ctx)) {
 			f.round(ctx, f.known(), dialGrace)
 		}
 		periodic.Wake(f.wake) // to save what is new

@@ -87,7 +87,8 @@ type RecoveryReport struct {
 	Own        int64          `json:"own_entries"`
 	Entries    int64          `json:"entries"` // including those from other nodes
 	Root       string         `json:"root"`
-	LogTime    string         `json:"log_time"` // of the last entry
+	LogTime    string         `json:"log_time"`   // of the last entry
+	ClockTime  string         `json:"clock_time"` // the same by the region's clock
 	Nodes      []RecoveryNode `json:"nodes"`
 	// Unread has the other regions whose copies of this ledger could not be read, with the reasons. They may have more
 	// entries.
@@ -394,6 +395,7 @@ func (r *Recovery) updateReport() error {
 
 	r.Report.Entries = r.machine.Size()
 	r.Report.Root = fmt.Sprintf("%x", root[:])
+	r.Report.ClockTime = time.UnixMilli(v.LogTimeMillis() - v.AheadMillis()).UTC().Format(time.RFC3339)
 	r.Report.LogTime = time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339)
 	return errors.Join(err, v.Close())
 }

@@ -145,7 +145,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 func (q *request) entryRow(e *client.Entry, f *filter) entryRow {
 	// The list stays on its page.
 	link := f.with("/ledger/"+strconv.FormatInt(e.Index, 10), "before", q.URL.Query().Get("before"))
-	return entryRow{Entry: e, Clock: q.clock(e.Time.String()), Link: link}
+	return entryRow{Entry: e, Clock: q.clock(e.Recorded().String()), Link: link}
 }
 
 // choicesOf offers the most frequent values, sorted by name so that they stay in place while new rows arrive.

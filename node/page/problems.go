@@ -67,7 +67,7 @@ func (s *regionView) problems() []Problem {
 	}
 
 	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(),
-		s.federationProblems())
+		s.clockProblems(), s.federationProblems())
 	slices.SortStableFunc(list, func(a, b Problem) int { return urgency(a) - urgency(b) })
 	return list
 }
@@ -211,13 +211,6 @@ func (s *regionView) voterProblems() (list []Problem) {
 		if v.Silent {
 			silent = append(silent, v.Name)
 		}
-		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
-			list = append(list, Problem{
-				today, "The clock of " + v.Name + " is wrong",
-				"It is " + offset(off) + " compared with that of " + s.Node + ". Records carry the leader’s time.",
-				"Synchronize the nodes’ clocks, for example with chrony.",
-			})
-		}
 	}
 
 	// A laptop and `bizra dev` listen only on loopback, where more voters would fail together.
@@ -247,6 +240,39 @@ func (s *regionView) voterProblems() (list []Problem) {
 		p.Text += " If one more stops, it records nothing."
 	}
 	return append(list, p)
+}
+
+// clockProblems returns the wrong clocks, and what an earlier one has left behind.
+func (s *regionView) clockProblems() (list []Problem) {
+	if ahead := time.Duration(s.Ledger.AheadMillis) * time.Millisecond; ahead > 0 {
+		until := s.Ledger.AheadUntil.Time().Format("2006-01-02 15:04 MST")
+		list = append(list, Problem{
+			thisWeek, "Log time is " + format.Duration(ahead) + " ahead, until " + until,
+			"The region’s clock was set back. Log time runs at half speed, so mutes and quotas last twice as long.",
+			"Check that the clocks are right now. Programs find the time of day in a receipt’s clock_time.",
+		})
+	}
+
+	const synchronize = "Synchronize the nodes’ clocks, for example with chrony."
+
+	// All other clocks look wrong to a node whose own is.
+	if off := time.Duration(s.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
+		return append(list, Problem{
+			today, "The clock of " + s.Node + " is wrong",
+			"It is " + offset(off) + " compared with the voters that it reaches.", synchronize,
+		})
+	}
+
+	for _, v := range s.Voters {
+		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
+			list = append(list, Problem{
+				today, "The clock of " + v.Name + " is wrong",
+				"It is " + offset(off) + " compared with that of " + s.Node + ". Records carry the leader’s time.",
+				synchronize,
+			})
+		}
+	}
+	return list
 }
 
 func offset(d time.Duration) string {

@@ -149,7 +149,7 @@ func (h *Handler) session(req *request) (*content, error) {
 		Flags:      req.logFlags,
 		First:      entries[0].Index,
 		Next:       entries[len(entries)-1].Index + 1,
-		Start:      req.clock(entries[0].Time.String()),
+		Start:      req.clock(entries[0].Recorded().String()),
 	}
 	if page.Trace, err = region.Trace(req.Context(), id, page.First); err != nil {
 		return nil, err

@@ -128,12 +128,19 @@ func (h *History) read() (samples []wire.Sample, commit, certificate wire.Latenc
 
 // KeepHistory takes samples of the node's status and metrics until the context ends. It takes none while the node is
 // not ready. Only the leader can measure the commit latency, so a voter adds the counts of the others to its own.
+// It also watches the clocks.
 func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer) {
+	var clocks clockWatch
 	var certificates []uint64
 	commits := map[peer.ID][]uint64{} // the last reading of each voter
 	for next := time.Second; periodic.Sleep(ctx, next) == nil; {
 		st, err := rp.Status()
-		if err != nil || !st.Ready {
+		if err != nil {
+			continue
+		}
+
+		rp.watchClocks(ctx, &clocks, &st.Ledger)
+		if !st.Ready {
 			continue
 		}
 

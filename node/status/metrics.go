@@ -60,7 +60,7 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		RefusedRPC: set.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
 		overloaded: set.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
 		ClockOff: set.Gauge("raft_clock_offset_seconds",
-			"Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),
+			"How far this node's clock is ahead of the median of the voters' clocks; 0 within 2 s."),
 		Leading:   set.Gauge("raft_leading", "1 while this node leads its region."),
 		snapshots: set.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist: set.Histogram("raft_snapshot_seconds",
@@ -133,6 +133,11 @@ func (rp *Reporter) RegisterGauges(
 		return raftStatus().DiskLow
 	})
 	set.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
+	set.GaugeFunc("ledger_time_ahead_seconds", "How far log time is ahead of the region's clock; 0 below a minute.",
+		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadMillis / 1000 }))
+	set.GaugeFunc("ledger_time_ahead_until_timestamp_seconds",
+		"When the region's clock will have caught up with log time, in seconds since 1970; 0 if it has.",
+		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
 	set.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
 		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
 			return measure(rp.breakerCounts, func(c wire.BreakerCounts) int64 {

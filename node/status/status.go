@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/consensus/federation/attest"
@@ -65,6 +66,7 @@ type Reporter struct {
 	Attest      func() attest.MachineStatus
 	WordsOnly   func() bool
 	Logger      *slog.Logger
+	ClockOff    prometheus.Gauge // of [Metrics]
 
 	History        *History
 	Certificates   *certcache.Cache
@@ -254,6 +256,7 @@ func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
 		l.Size = all.Total
 		l.Root = hex.EncodeToString(all.Root[:])
 		l.LogTime = outcome.Time(v.LogTimeMillis())
+		addLogTimeAhead(l, v, rp.Wall())
 		return nil
 	})
 }
@@ -344,9 +347,17 @@ type vital struct {
 	ahead              time.Duration // how far its clock is ahead
 }
 
-// AddVitals adds the status of the other voters to this voter's status.
+// AddVitals adds the status of the other voters to a voter's status. A member only compares its clock with theirs.
 func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
-	for _, is := range rp.askVitals(ctx) {
+	vitals := rp.askVoters(ctx)
+	votes := s.Role == wire.RoleVoter
+	ahead, _ := clockAhead(vitals, votes)
+	s.ClockMillis = ahead.Milliseconds()
+	if !votes {
+		return
+	}
+
+	for _, is := range vitals {
 		i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() })
 		if i >= 0 {
 			v := &s.Voters[i]
@@ -366,6 +377,11 @@ func (rp *Reporter) askVitals(ctx context.Context) []vital {
 	if rp.Roster.Raft() == nil {
 		return nil
 	}
+	return rp.askVoters(ctx)
+}
+
+// askVoters asks the other voters to which this node is connected.
+func (rp *Reporter) askVoters(ctx context.Context) []vital {
 	return rp.vitals.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) vital { return rp.askVital(ctx, p) })
 }
 

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/bizra/bizra/fsm/action"
@@ -89,6 +90,9 @@ type Entry struct {
 	AgentID  string       `json:"agent_id,omitempty"` // who signed the proof, or whose breaker changed
 	Summary  string       `json:"summary,omitempty"`  // what happened, if the entry has no proof
 
+	// the time of day by the region's clock; left out unless log time is ahead of it
+	ClockTime outcome.Time `json:"clock_time,omitempty"`
+
 	Receipt *Receipt `json:"receipt,omitempty"` // nil if the entry has no proof
 	Gate    Gate     `json:"gate,omitempty"`    // that denied the proof
 	Claims  *Claims  `json:"claims,omitempty"`  // nil if the entry has no proof
@@ -100,6 +104,9 @@ type Entry struct {
 	Parents  []string `json:"parents,omitempty"`  // heads on which the step builds; the receipt has its own head
 	Ancestor string   `json:"ancestor,omitempty"` // head to which a rollback went back
 }
+
+// Recorded returns the time of day at which the region made the entry.
+func (e *Entry) Recorded() outcome.Time { return cmp.Or(e.ClockTime, e.Time) }
 
 // Claims are the numbers in a proof that no gate can verify. Only readers and the owner's agents get the tokens.
 type Claims struct {

@@ -22,6 +22,9 @@ const (
 // ErrKeyToken indicates an invalid key token.
 var ErrKeyToken = errors.New("not a valid key token")
 
+// ErrKeyTokenTime indicates a key token of which only the expiry is wrong. It matches [ErrKeyToken].
+var ErrKeyTokenTime = fmt.Errorf("%w at this time", ErrKeyToken)
+
 func keyTokenMessage(origin string, expiresUnix int64) []byte {
 	return fmt.Appendf(nil, "%s\n%s\n%d\n", keyTokenDomain, origin, expiresUnix)
 }
@@ -65,9 +68,10 @@ func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error
 
 	switch left := time.Unix(expires, 0).Sub(now); {
 	case left <= 0:
-		return key, fmt.Errorf("%w: it expired at %s", ErrKeyToken, time.Unix(expires, 0).UTC().Format(time.RFC3339))
+		return key, fmt.Errorf("%w: it expired at %s", ErrKeyTokenTime,
+			time.Unix(expires, 0).UTC().Format(time.RFC3339))
 	case left > KeyTokenLongest:
-		return key, fmt.Errorf("%w: it expires in more than %v", ErrKeyToken, KeyTokenLongest)
+		return key, fmt.Errorf("%w: it expires in more than %v", ErrKeyTokenTime, KeyTokenLongest)
 	}
 
 	return public, nil

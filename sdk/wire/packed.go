@@ -36,8 +36,9 @@ func CanPack(r *Receipt) bool {
 	}
 	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
 	overspent := r.Budget != nil && r.Budget.Over != nil
+	hasMore := hasGaps || overspent || r.ClockTime != 0
 
-	return r.Accepted() && r.Details == usual && !hasGaps && !overspent && r.ClockTime == 0
+	return r.Accepted() && r.Details == usual && !hasMore
 }
 
 // AppendPacked appends the packed form of a receipt for which [CanPack] is true.

@@ -48,6 +48,7 @@ func fullReceipt(with string) *Receipt {
 func unpackable(r *Receipt) map[string]func() {
 	return map[string]func(){
 		"code":       func() { r.Code = 0 },
+		"clock time": func() { r.ClockTime = 0 },
 		"head":       func() { r.Head = r.Digest },
 		"ruling":     func() { r.Ruling = nil },
 		"market":     func() { r.Market = nil },

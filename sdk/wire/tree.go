@@ -59,6 +59,9 @@ type Link struct {
 	// Chain leads from the root's certificate to the newest of the region's anchors that has reached the root. It is
 	// left out if there is none.
 	Chain json.RawMessage `json:"chain,omitempty"`
+	// Lineage has a random number of the parent and of each further ancestor below the root, at most 32. A region
+	// that finds its own number is in a cycle.
+	Lineage []int64 `json:"lineage,omitempty"`
 
 	// These are left out unless the child asks for patterns.
 	Patterns []outcome.ListedPattern `json:"patterns,omitempty"` // the parent's list

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -99,7 +100,17 @@ func (m *Manager) IsInUse(ctx context.Context, id, sessionID, event, call string
 	if err != nil || session.Last.State != outbox.StateComputing {
 		return false
 	}
-	if time.Since(time.UnixMilli(int64(session.Opened))) > sharedTTL {
+
+	// A session has log time. While that is ahead, the session would never look old.
+	began := session.Opened
+	if time.Until(began.Time()) > sharedTTL {
+		last, err := region.Entry(ctx, strconv.FormatInt(session.Last.Index, 10), "")
+		if err != nil {
+			return false
+		}
+		began = last.Recorded()
+	}
+	if time.Since(began.Time()) > sharedTTL {
 		return false
 	}
 

@@ -33,6 +33,9 @@ CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 // Keys returns an entry with only the fields that the index needs.
 func Keys(entry *fsm.Entry) wire.Entry {
 	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}
+	if entry.AheadMillis != 0 {
+		keys.ClockTime = outcome.Time(entry.ClockMillis())
+	}
 	if b := entry.Outcome.Breaker; b != nil {
 		keys.AgentID = b.AgentID
 	}
@@ -106,7 +109,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 
 		// Only the actions of proofs have a dot in their names.
 		if strings.Contains(entry.Action, ".") {
-			counts[slot{slotOf(entry.Time.Time()), gate}]++
+			counts[slot{slotOf(entry.Recorded().Time()), gate}]++
 		}
 
 		// Proofs that were denied before a session opened are not its steps, so its count starts again.

@@ -34,7 +34,7 @@ func (w *Writer) addModel(entry *fsm.Entry, k *wire.Entry) {
 	meta := wire.ReadCallMeta(entry.Envelope.Payload.Data)
 	name := func(claimed string) string { return format.Clip(claimed, nameBytesMax) }
 	if audit := meta.Audit; audit != nil {
-		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, entry.Index, entry.TimeMillis, k.AgentID,
+		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, entry.Index, entry.ClockMillis(), k.AgentID,
 			name(audit.Provider), name(audit.Model), name(audit.Verdict), audit.Difference, audit.Threshold)
 		w.exec(`DELETE FROM audits WHERE n <= last_insert_rowid() - ?`, auditsMax)
 	}

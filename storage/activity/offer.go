@@ -22,6 +22,7 @@ func (x *Index) Offer(proof *pci.Envelope, r *fsm.Receipt) {
 	}
 
 	e := &fsm.Entry{Kind: fsm.EntryProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof}
+	e.AheadMillis = r.AheadMillis
 	e.Outcome.Code = r.Code
 	e.Outcome.Reason = r.Reason
 	e.Outcome.Details = r.Details

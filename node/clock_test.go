@@ -1,0 +1,129 @@
+package node
+
+import (
+	"log/slog"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// skewedEnv is a machine whose clock is ahead. As a log, it notices one warning.
+type skewedEnv struct {
+	Env
+	ahead   time.Duration
+	warning string
+	warned  atomic.Bool
+}
+
+func (e *skewedEnv) Wall() time.Time { return time.Now().Add(e.ahead) }
+
+func (e *skewedEnv) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), e.warning) {
+		e.warned.Store(true)
+	}
+	return len(line), nil
+}
+
+func (e *skewedEnv) start(t *testing.T, dir string, join ...string) *Node {
+	t.Helper()
+	e.Env = OSEnv()
+	cfg := Config{
+		Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, HTTP: "127.0.0.1:0",
+		Activity: filepath.Join(t.TempDir(), "activity"), Env: e, Log: slog.New(slog.NewTextHandler(e, nil)),
+	}
+	cfg.API.Open = true
+	n, err := Start(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Cleanup(func() { _ = n.Close() })
+	awaitReady(t, n)
+	return n
+}
+
+// awaitSeconds waits until a gauge is within an hour of a number of seconds.
+func awaitSeconds(t *testing.T, n *Node, name string, want float64) {
+	t.Helper()
+	got := math.NaN()
+	isClose := func() bool {
+		families, _ := n.registry.Gather()
+		for _, family := range families {
+			if family.GetName() == name {
+				got = family.GetMetric()[0].GetGauge().GetValue()
+			}
+		}
+		return math.Abs(got-want) < time.Hour.Seconds()
+	}
+	if !check.Within(check.Patience, isClose) {
+		t.Errorf("%s is %v, want about %v", name, got, want)
+	}
+}
+
+func TestLogTimeThatIsAheadIsReported(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	const ahead = 400 * 24 * time.Hour
+	dir, fed := newHome(t)
+	closeNode(t, (&skewedEnv{ahead: ahead}).start(t, dir))
+
+	corrected := &skewedEnv{warning: "log time is ahead"}
+	n := corrected.start(t, dir)
+	region, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer region.Close()
+
+	now := time.Now()
+	token := grant.Batch{Add: []grant.Item{{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("t")}}}
+	proof := fed.Operator("a", now.UnixMilli()).Sign(action.AccessGrant, token.Data(fed.Document, "a"), "")
+	for range 2 { // a retry gets its receipt from the ledger
+		receipt, err := region.Submit(t.Context(), proof.Canonical())
+		if err != nil || receipt.ClockTime.Time().Sub(now).Abs() > time.Hour || receipt.Time.Time().Sub(now) < ahead/2 {
+			t.Fatalf("got the receipt %+v, %v; want log time and the time of day", receipt, err)
+		}
+	}
+
+	status, err := region.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := page.Problems(status); !slices.ContainsFunc(got, func(p page.Problem) bool {
+		return strings.HasPrefix(p.Title, "Log time is")
+	}) {
+		t.Errorf("the problems are %+v, want log time among them", got)
+	}
+
+	awaitSeconds(t, n, "bizra_ledger_time_ahead_seconds", ahead.Seconds())
+	awaitSeconds(t, n, "bizra_ledger_time_ahead_until_timestamp_seconds", float64(now.Add(2*ahead).Unix()))
+	if !check.Within(check.Patience, corrected.warned.Load) {
+		t.Errorf("the log lacks %q", corrected.warning)
+	}
+}
+
+func TestAMemberLogsItsWrongClock(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	dir, fed := newHome(t)
+	voter := new(skewedEnv).start(t, dir)
+	wrong := &skewedEnv{ahead: 3 * time.Hour, warning: "this node's clock differs"}
+	member := wrong.start(t, memberHome(t, fed, fed.Operator("a", time.Now().UnixMilli()), voter), voter.Addresses()...)
+
+	awaitSeconds(t, member, "bizra_raft_clock_offset_seconds", wrong.ahead.Seconds())
+	if !wrong.warned.Load() {
+		t.Errorf("the log lacks %q", wrong.warning)
+	}
+}
