@@ -13,6 +13,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/wrongclock"
 )
 
@@ -20,6 +21,8 @@ const otherHostListens = "BIZRA_TEST_OTHER_HOST"
 
 // Another process starts a host with a wrong clock. Each side dials the other, before and after the correction.
 func TestHandshakesIgnoreClocks(t *testing.T) {
+	check.E2E(t)
+
 	if listen := os.Getenv(otherHostListens); listen != "" {
 		dialOnRequest(t, listen)
 		return
