@@ -49,6 +49,7 @@ const (
 	outboxBytesMax       = 8 << 20
 	voterHeartbeat       = time.Second
 	memberHeartbeat      = 5 * time.Second // saves traffic; a member asks later for what its voter did not relay
+	aloneInterval        = time.Minute     // between heartbeats and between samples; see Config.Alone
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
 	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
 	memberMeshDegree     = 2               // neighbors that a member adds to its mesh if that is empty
@@ -122,6 +123,7 @@ type Config struct {
 	Federation string // its name in the federation document
 	Regions    int    // how many regions it has; rates and scores follow from it
 	Voter      bool   // this node votes: it relays to many peers. Other nodes save memory and traffic.
+	Alone      bool   // this node never has peers, so it keeps no mesh and no scores
 
 	// Share returns bytes that are equal to data, the message with this ID. With it, nodes in one process can share the
 	// memory of a message. The result is read-only. May be nil.
@@ -144,6 +146,9 @@ func (c Config) withDefaults() Config {
 	}
 
 	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.Alone {
+		c.heartbeat = aloneInterval
+	}
 	if c.heartbeat == 0 {
 		c.heartbeat = memberHeartbeat
 		if c.Voter {

@@ -27,6 +27,9 @@ func (r *Router) maintain() time.Duration {
 	r.checkIsolation(now)
 	r.outbox.expire(now)
 	r.scheduleRepeats()
+	if r.cfg.Alone {
+		return aloneInterval
+	}
 	return sampleInterval
 }
 

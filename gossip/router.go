@@ -148,7 +148,7 @@ func (r *Router) options() []pubsub.Option {
 		pubsub.WithRawTracer(tracer{r}),
 		pubsub.WithLogger(slog.New(untilClosed{r.cfg.Logger.Handler(), r.ctx}).With("part", "gossipsub")),
 	}
-	if !r.cfg.off.scoring {
+	if !r.cfg.off.scoring && !r.cfg.Alone {
 		opts = append(opts, pubsub.WithPeerScore(r.scoreParams(), scoreThresholds()),
 			pubsub.WithPeerScoreInspect(r.copyScores, scoreInterval))
 	}

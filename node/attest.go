@@ -43,6 +43,7 @@ func (n *Node) startAttest(r *region.Region) error {
 		Host:     n.host,
 		Access:   n.access,
 		Leading:  r.IsLeader,
+		Alone:    n.cfg.Alone,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
@@ -243,7 +244,7 @@ func (n *Node) upstream() (from peer.ID, voter bool) {
 func (n *Node) startGossip() (err error) {
 	doc := n.Document()
 	n.router, err = gossip.New(n.host, n.access, gossip.Config{
-		Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
+		Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(), Alone: n.cfg.Alone,
 		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log,
 	})
 	if err != nil {
@@ -274,6 +275,7 @@ func (n *Node) startGossip() (err error) {
 	n.liveness, err = members.New(members.Config{
 		Federation:   doc.Name,
 		Regions:      len(doc.Regions),
+		Alone:        n.cfg.Alone,
 		Host:         n.host,
 		Access:       n.access,
 		Gossip:       router,

@@ -50,6 +50,10 @@ type Config struct {
 	Announce []string // addresses that other nodes get instead of the listen addresses
 	PortMap  bool
 
+	// Alone says that the node is the only one of its federation and stays so, as in the service of `bizra up`. It
+	// looks for no peers and adds no voters, so it can sleep while no proofs arrive.
+	Alone bool
+
 	// Socket makes the node serve its API at [home.FileSocket], where it counts as an operator's login.
 	Socket bool
 
@@ -127,6 +131,9 @@ func (c Config) listensForHTTP() bool {
 func (c Config) validate() error {
 	if c.OpenMembership != nil && !c.OnLoopback() {
 		return errors.New("node: with OpenMembership, the node must listen only on loopback")
+	}
+	if c.Alone && len(c.Listen)+len(c.Join) > 0 {
+		return errors.New("node: with Alone, Listen and Join must be empty")
 	}
 	if c.Home == "" {
 		return errors.New("node: Home is missing")

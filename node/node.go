@@ -295,6 +295,7 @@ func (n *Node) startKeeper() error {
 
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
+		Alone:        n.cfg.Alone,
 		BookPath:     n.cfg.Env.BookPath(n.home),
 		Bootstrap:    n.cfg.Join,
 		Applications: n.answerApplicant,

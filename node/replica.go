@@ -34,9 +34,12 @@ func (n *Node) startReplica() error {
 	n.peersTask.Start(0, n.refreshPeers)
 	n.twins.Start(n.ctx)
 	n.closers.Add(n.twins.Close)
-	n.startCertificatePoll()
 	n.versionsTask.Start(voters.VersionsFirstPoll, n.versions.Poll)
-	n.chooseTask.Start(amend.IdleInterval, n.pollChooser)
+	if !n.cfg.Alone {
+		n.startCertificatePoll()
+		n.chooseTask.Start(amend.IdleInterval, n.pollChooser)
+	}
+
 	if !n.home.Votes() {
 		return n.startMember()
 	}
@@ -58,6 +61,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 
 	cfg := n.cfg.Raft
+	cfg.Alone = n.cfg.Alone
 	cfg.Home = n.home.Dir
 	cfg.Document = n.Document().Canonical()
 	cfg.Logger = n.log
@@ -223,7 +227,6 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	if err := n.startDuties(r); err != nil {
 		n.fail(fmt.Errorf("start a voter's duties: %w", err))
 	}
-	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, r.LeaderID) })
 }
 
 func (n *Node) startDuties(replica *region.Region) error {
@@ -242,6 +245,11 @@ func (n *Node) startDuties(replica *region.Region) error {
 	compare.Ask = n.asker.Withheld
 	compare.OnAgreed = func(int64) {}
 	n.withheld.Store(voters.NewSeals(compare))
+	if n.cfg.Alone {
+		return n.startAttest(replica)
+	}
+
+	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, replica.LeaderID) })
 	sender := voters.KeySender{
 		Host:          n.host,
 		Region:        n.home.Identity.Region,
@@ -324,8 +332,9 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 // The node regularly updates the list of voters for the access rules of package p2p. Raft's own RPCs are checked
 // against its configuration.
 const (
-	peersInterval     = 500 * time.Millisecond
-	peersIdleInterval = 10 * time.Second
+	peersInterval      = 500 * time.Millisecond
+	peersIdleInterval  = 10 * time.Second
+	peersAloneInterval = time.Minute
 )
 
 // refreshPeers refreshes the roster. A member may have become a voter.
@@ -342,6 +351,9 @@ func (n *Node) refreshPeers() time.Duration {
 
 	if n.region.Load() == nil {
 		return peersIdleInterval
+	}
+	if n.cfg.Alone && n.caughtUp.Load() {
+		return peersAloneInterval
 	}
 	return peersInterval
 }

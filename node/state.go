@@ -72,7 +72,13 @@ func (s *state) openMemberState(dir string) (MemberState, error) {
 
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 	onFatal := func(err error) { go s.node.fail(err) } // the caller may hold the store's mutexes
-	return pebblestore.Options{Series: fsm.Series(), MemTableBytes: memTableBytes, Logger: s.node.log, OnFatal: onFatal}
+	return pebblestore.Options{
+		Series:             fsm.Series(),
+		MemTableBytes:      memTableBytes,
+		NoSlowDiskWarnings: s.node.cfg.Alone,
+		Logger:             s.node.log,
+		OnFatal:            onFatal,
+	}
 }
 
 func (s *state) machineConfig() fsm.Config {

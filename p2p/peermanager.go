@@ -39,6 +39,9 @@ const (
 
 // PeerManagerConfig configures a [PeerManager].
 type PeerManagerConfig struct {
+	// Alone says that this node never has peers, so the manager looks for none.
+	Alone bool
+
 	BookPath  string   // file of the address book; "" keeps it in memory
 	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
 	// Applications answers peers that ask about their own access. It may be nil.
@@ -289,6 +292,10 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 
 // begin starts the periodic work.
 func (k *PeerManager) begin() {
+	if k.cfg.Alone {
+		return
+	}
+
 	var saved time.Time
 	k.upkeep.Start(0, func() time.Duration {
 		wait := k.startDue()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/service/autostart"
@@ -48,6 +49,7 @@ type Service struct {
 	cfg       Config
 	governor  *govern.Governor
 	index     *activity.Index
+	voter     *node.Node  // owned by keepVoter while that runs; nil with a team
 	region    string      // name of the region that gets the records
 	recording atomic.Bool // the service answers hooks and submits their records
 	closers   closers.List
@@ -171,16 +173,10 @@ func (s *Service) startLedger(ctx context.Context) error {
 	return err
 }
 
-// Timeouts of a single voter. They determine how often an idle process wakes up, and how soon the voter leads after its
-// start.
-const (
-	loneElection = 500 * time.Millisecond
-	loneLease    = 500 * time.Millisecond
-)
-
 func (s *Service) startVoter(ctx context.Context) error {
 	cfg := node.Config{
 		Home:    s.cfg.Dir.Path(userdir.Region),
+		Alone:   true,
 		HTTP:    s.cfg.Dir.URL(),
 		Version: s.cfg.Version,
 		Log:     s.cfg.Log,
@@ -193,9 +189,6 @@ func (s *Service) startVoter(ctx context.Context) error {
 		s.cfg.Log.Warn("recall ranks by words alone", "error", err)
 	}
 
-	cfg.Raft.HeartbeatTimeout = loneElection
-	cfg.Raft.ElectionTimeout = loneElection
-	cfg.Raft.LeaseTimeout = loneLease
 	if err := s.index.Want(ctx); err != nil { // `bizra log` shows the entries of calls
 		return err
 	}
@@ -205,17 +198,52 @@ func (s *Service) startVoter(ctx context.Context) error {
 		return err
 	}
 
-	s.closers.Add(n.Close)
-	s.run(func(ctx context.Context) error {
+	s.voter = n
+	s.closers.Add(s.closeVoter)
+	s.run(func(ctx context.Context) error { return s.keepVoter(ctx, cfg) })
+	return node.AwaitReady(ctx, n)
+}
+
+const roomInterval = 2 * time.Second // between two looks at a full disk
+
+// keepVoter returns an error if the voter stops, unless a full disk is the cause. Then it starts the voter again when
+// there is room. The service must outlast that, because only its memory has the calls that it denies meanwhile.
+func (s *Service) keepVoter(ctx context.Context, cfg node.Config) error {
+	for {
 		select {
-		case <-n.Failed():
-			return fmt.Errorf("node %s has stopped: %w", n.Name(), n.Failure())
+		case <-s.voter.Failed():
 		case <-ctx.Done():
 			return nil
 		}
-	})
 
-	return node.AwaitReady(ctx, n)
+		failure := fmt.Errorf("node %s has stopped: %w", s.voter.Name(), s.voter.Failure())
+		if !s.cfg.Dir.DiskFull() {
+			return failure
+		}
+
+		_ = s.closeVoter() // it cannot write, and the next start replays Raft's log
+		for s.cfg.Dir.DiskFull() {
+			if err := periodic.Sleep(ctx, roomInterval); err != nil {
+				return err
+			}
+		}
+
+		s.cfg.Log.Warn("the disk was full; the ledger opens again", "error", failure)
+		voter, err := node.Start(ctx, cfg)
+		if err != nil {
+			return err
+		}
+		s.voter = voter
+	}
+}
+
+func (s *Service) closeVoter() error {
+	voter := s.voter
+	if voter == nil {
+		return nil
+	}
+	s.voter = nil
+	return voter.Close()
 }
 
 // embeddings returns the endpoint that the signed models.yaml names for memories, or nil.

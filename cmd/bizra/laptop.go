@@ -47,6 +47,11 @@ func writeLaptop(w io.Writer, status *install.Status) {
 		line("service", "running; %s", status.Restarts)
 	}
 
+	if status.DiskFull {
+		line("disk", "FULL: free some space for %s; a call that cannot be recorded may only read",
+			format.Tilde(status.Home))
+	}
+
 	if status.HookBroken != "" {
 		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable",
 			format.Tilde(status.HookBroken))

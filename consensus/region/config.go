@@ -37,6 +37,9 @@ type Config struct {
 	// error prevents the start; it says why this voter must not vote again.
 	MayVote func(ctx context.Context, last uint64) error
 
+	// Alone says that the region never gets another voter. Timers that watch other voters then rest.
+	Alone bool
+
 	HeartbeatTimeout time.Duration // without contact to the leader, until a follower requests votes; 1 s
 	ElectionTimeout  time.Duration // for one round of votes; 1 s
 	LeaseTimeout     time.Duration // without contact to a majority, until a leader steps down; 500 ms
@@ -85,7 +88,17 @@ type Hooks struct {
 	Snapshot func(took time.Duration, err error)
 }
 
+// aloneInterval replaces the timeouts and intervals of a voter that is [Config.Alone]. It leads at once all the same;
+// see [Region.checkLeader].
+const aloneInterval = time.Minute
+
 func (c Config) withDefaults() Config {
+	if c.Alone {
+		c.HeartbeatTimeout = aloneInterval
+		c.ElectionTimeout = aloneInterval
+		c.LeaseTimeout = aloneInterval - time.Second // Raft refuses a heartbeat timeout below it; see checkLeader
+	}
+
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, time.Second)
 	c.LeaseTimeout = cmp.Or(c.LeaseTimeout, 500*time.Millisecond)

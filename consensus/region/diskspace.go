@@ -110,6 +110,14 @@ func (r *diskMonitor) refusal() error {
 	return &OverloadedError{RetryAfter: retry, Cause: cause}
 }
 
+// checkDiskOnDemand takes the place of watchDisk on a voter that is alone, which has nobody to hand over to. It costs
+// one system call.
+func (r *Region) checkDiskOnDemand() {
+	if r.cfg.Alone {
+		r.diskSpace.check()
+	}
+}
+
 func (r *Region) watchDisk() {
 	for periodic.Sleep(r.ctx, diskInterval) == nil {
 		r.diskSpace.check()

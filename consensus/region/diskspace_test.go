@@ -218,3 +218,42 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 		c.stop()
 	})
 }
+
+// A voter that is alone must not poll, and must not be late for that reason.
+func TestAVoterThatIsAloneWaitsForEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var free, looks atomic.Int64
+		free.Store(1 << 40)
+		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
+			cfg.Alone = true
+			cfg.DiskFreeMin = 1 << 30
+			cfg.FreeSpace = func(string) (Space, error) {
+				looks.Add(1)
+				return Space{free.Load(), 1 << 20}, nil
+			}
+		})
+		c.start()
+		defer c.stop()
+		leader := c.leader(time.Second)
+
+		looks.Store(0)
+		<-time.After(aloneInterval + aloneInterval/2)
+		if looks.Load() > 0 {
+			t.Errorf("the idle voter has looked at its disk %d times, want 0", looks.Load())
+		}
+
+		if err := leader.propose(time.Millisecond, "after a rest"); err != nil {
+			t.Errorf("a proof after a rest gets %v, want a receipt at once", err)
+		}
+		region := leader.current()
+		<-time.After(region.cfg.SealInterval + time.Millisecond)
+		if sealed, entries := region.sealed.Load(), region.Status().Entries; sealed != entries {
+			t.Errorf("one interval after a proof, %d entries are sealed, want %d", sealed, entries)
+		}
+
+		free.Store(0)
+		if err := leader.propose(time.Second, "on a full disk"); !errors.Is(err, ErrDiskLow) {
+			t.Errorf("the first proof on a full disk gets %v, want %v", err, ErrDiskLow)
+		}
+	})
+}

@@ -74,6 +74,9 @@ func (r *Region) lead(ctx context.Context) {
 	ready := r.checkMayPropose(ctx)
 	clocks := time.NewTicker(clockInterval)
 	defer clocks.Stop()
+	if r.cfg.Alone {
+		clocks.Reset(aloneInterval) // a proof notices a change of the clock; see clockSteady
+	}
 
 	seals := time.NewTicker(r.cfg.SealInterval)
 	defer seals.Stop()
@@ -88,12 +91,22 @@ func (r *Region) lead(ctx context.Context) {
 			r.moveFromFullDisk(ctx)
 		}
 
+		// A ticker wakes the process only while somebody waits for it.
+		sealDue := seals.C
+		var applied <-chan struct{}
+		if r.cfg.Alone && r.replica.size.Load() == r.sealed.Load() {
+			sealDue = nil
+			applied = r.appliedCh
+		}
+
 		select {
+		case <-applied:
+			seals.Reset(r.cfg.SealInterval) // so that the seal does not delay the proofs that follow at once
 		case <-clocks.C:
 			ready = r.checkMayPropose(ctx)
 		case <-r.clockCh:
 			ready = r.checkMayPropose(ctx)
-		case <-seals.C:
+		case <-sealDue:
 			if ready {
 				r.seal()
 			}

@@ -19,6 +19,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	if err := r.gate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
 	}
+	r.checkDiskOnDemand()
 	if err := r.diskSpace.refusal(); err != nil {
 		return 0, err
 	}

@@ -40,6 +40,7 @@ type Region struct {
 	workers    sync.WaitGroup
 	inFlight   sync.WaitGroup // requests that Raft has not answered; see begin
 	maintainCh chan struct{}  // wakes maintain
+	appliedCh  chan struct{}  // wakes a leader that had nothing to seal
 	running    chan struct{}  // closed when Raft runs
 	storedOnce sync.Once
 
@@ -79,6 +80,7 @@ func New(cfg Config) (*Region, error) {
 		disk:       &disk{},
 		maintainCh: make(chan struct{}, 1),
 		clockCh:    make(chan struct{}, 1),
+		appliedCh:  make(chan struct{}, 1),
 		running:    make(chan struct{}),
 	}
 
@@ -248,7 +250,9 @@ func (r *Region) startRaft() error {
 	}
 
 	r.diskSpace.check()
-	r.workers.Go(r.watchDisk)
+	if !r.cfg.Alone {
+		r.workers.Go(r.watchDisk)
+	}
 	r.workers.Go(r.followLeadership)
 	r.workers.Go(r.maintain)
 	return nil
@@ -406,6 +410,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		periodic.Wake(r.maintainCh)
 	}
 
+	periodic.Wake(r.appliedCh)
 	r.noteErasures(result.Receipts)
 	r.cfg.OnApplied(index, result)
 }

@@ -27,6 +27,8 @@ type ReplicaStatus struct {
 
 // Status returns the current status.
 func (r *Region) Status() ReplicaStatus {
+	r.checkDiskOnDemand()
+
 	status := ReplicaStatus{
 		Phase:        r.Phase(),
 		AppliedIndex: r.replica.index.Load(),

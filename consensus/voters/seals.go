@@ -226,6 +226,10 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
 	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
+	if len(voters) == 1 && voters[0] == s.cfg.Self && s.agreed.Load() == s.newest {
+		return time.Minute // there is nobody to ask, and Sealed wakes run
+	}
+
 	for _, id := range voters {
 		if id == s.cfg.Self {
 			continue

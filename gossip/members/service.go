@@ -27,6 +27,7 @@ import (
 type Config struct {
 	Federation string // its name in the federation document
 	Regions    int    // how many regions it has
+	Alone      bool   // this node never has peers, so only it reads its heartbeats
 	Host       host.Host
 	Access     *p2p.Access
 	Gossip     *gossip.Router
@@ -175,6 +176,10 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	now := time.Now()
 	s.mu.Lock()
 	interval := heartbeatInterval(s.table.regionSize(now))
+	if s.cfg.Alone {
+		interval = heartbeatIntervalMax
+	}
+
 	h := heartbeat{
 		EveryMillis: uint32(interval / time.Millisecond), //nolint:gosec // at most heartbeatIntervalMax
 		Federation:  s.cfg.Federation,

@@ -22,14 +22,18 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 const (
-	fileState     = "gateway.state" // the gateway's address, a space, and why it cannot listen there
-	checkInterval = 500 * time.Millisecond
-	stopTimeout   = 2 * time.Second
+	fileState      = "gateway.state"        // the gateway's address, a space, and why it cannot listen there
+	fileWakeup     = "gateway.wakeup"       // FIFO by which commands tell the service of a new token or port
+	checkInterval  = 500 * time.Millisecond // while the port is taken
+	editInterval   = 10 * time.Second       // while there is a token; finds changes of models.yaml
+	closedInterval = time.Minute            // while there is no token
+	stopTimeout    = 2 * time.Second
 )
 
 // Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows
@@ -39,6 +43,14 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 	state := filepath.Join(governor.Dir, fileState)
 	var running sync.WaitGroup
 	running.Go(func() { gw.registry.Run(ctx) })
+
+	wake := make(chan struct{}, 1)
+	if stopListening, err := homefile.Listen(filepath.Join(governor.Dir, fileWakeup), wake); err != nil {
+		log.Warn("the gateway notices its first token late", "error", err)
+	} else {
+		defer stopListening()
+	}
+
 	open := ""
 	reported := ""
 	stop := func() {}
@@ -63,7 +75,20 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 
 		reported = reportState(state, reported, address, problem)
 		gw.sessions.end(ctx, governor, sessionIdle)
-		_ = periodic.Sleep(ctx, checkInterval) // it fails only when the context ends
+
+		pause := closedInterval
+		switch {
+		case problem != "":
+			pause = checkInterval
+		case gw.hasTokens():
+			pause = editInterval
+		}
+
+		select {
+		case <-wake:
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
 	}
 
 	_ = os.Remove(state)
@@ -74,6 +99,9 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 	defer cancel()
 	gw.sessions.end(ctx, governor, 0)
 }
+
+// wakeGateway makes the service of a home look at the tokens and at models.yaml now.
+func wakeGateway(home string) { homefile.Wake(filepath.Join(home, fileWakeup)) }
 
 // reportState updates the state file, whose content is reported, and returns its new content. Without an address,
 // there is no file. After a failure the content stays, so the next call tries again.
@@ -92,9 +120,14 @@ func reportState(file, reported, address, problem string) string {
 	return reported
 }
 
+func (g *gateway) hasTokens() bool {
+	files, _ := os.ReadDir(filepath.Join(g.governor.Dir, dirTokens)) // there is no folder before the first token
+	return len(files) > 0
+}
+
 // address returns where the gateway must listen, or "". If models.yaml has a fault, `bizra models list` shows it.
 func (g *gateway) address() string {
-	if files, _ := os.ReadDir(filepath.Join(g.governor.Dir, dirTokens)); len(files) > 0 {
+	if g.hasTokens() {
 		if c, err := g.governor.Models(); err == nil {
 			return c.Address()
 		}
@@ -151,6 +184,7 @@ func awaitState(ctx context.Context, dir userdir.Dir, address string, service fu
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 
+	wakeGateway(string(dir))
 	for ; service() != 0 && ctx.Err() == nil; _ = periodic.Sleep(ctx, checkInterval/10) {
 		state, _ := os.ReadFile(dir.Path(fileState)) // a service that starts has not written it yet
 		if problem, ok := strings.CutPrefix(string(state), address+" "); ok && problem == "" {

@@ -44,20 +44,20 @@ func digestOf(secret string) string {
 
 // AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
 // stored.
-func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
+func AddToken(gov *govern.Governor, t *Token) (secret string, err error) {
 	if t.Folder, err = filepath.Abs(t.Folder); err != nil {
 		return "", err
 	}
 	if info, err := os.Stat(t.Folder); err != nil || !info.IsDir() {
 		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
 	}
-	if len(Tokens(g.Dir)) >= tokensMax {
+	if len(Tokens(gov.Dir)) >= tokensMax {
 		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",
 			tokensMax)
 	}
 
-	agentErr := g.AddAgent(t.Agent)
-	dirErr := os.MkdirAll(filepath.Join(g.Dir, dirTokens), userdir.DirMode)
+	agentErr := gov.AddAgent(t.Agent)
+	dirErr := os.MkdirAll(filepath.Join(gov.Dir, dirTokens), userdir.DirMode)
 	if err := errors.Join(agentErr, dirErr); err != nil {
 		return "", err
 	}
@@ -69,7 +69,9 @@ func AddToken(g *govern.Governor, t *Token) (secret string, err error) {
 	if err != nil {
 		return "", err
 	}
-	return secret, durable.Swap(filepath.Join(g.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
+
+	defer wakeGateway(gov.Dir)
+	return secret, durable.Swap(filepath.Join(gov.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
 }
 
 // readToken returns the token with a digest, or nil.
@@ -96,6 +98,8 @@ func Tokens(home string) []*Token {
 
 // RevokeToken deletes a token. Answers that have begun continue.
 func RevokeToken(home, id string) error {
+	defer wakeGateway(home)
+
 	for _, t := range Tokens(home) {
 		if t.ID == id {
 			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))

@@ -230,7 +230,9 @@ func (g *Governor) recordNotAdmitted(ctx context.Context, att *attempt, why erro
 			return g.withhold(tx, att, "the region took no record of the agent", "the agent was not admitted")
 		})
 	}
-	if err != nil && !errors.Is(err, store.ErrNotSynced) {
+	if diskFull(err) {
+		g.recordFault(ctx, att, effect.Deny, err)
+	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
 		att.line.Error = format.Clip(err.Error(), store.ErrorMax)
 		g.Store.Log(att.line)
 	}

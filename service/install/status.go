@@ -28,6 +28,7 @@ type Status struct {
 	Process    int      `json:"process"`     // id of the service's process; 0 if it does not run
 	Stopped    bool     `json:"stopped"`     // by `bizra down`
 	HookBroken string   `json:"hook_broken"` // program of the hook that is missing or not executable
+	DiskFull   bool     `json:"disk_full,omitempty"`
 	Restarts   string   `json:"restarts"`
 	Log        string   `json:"log"` // command that shows the service's log
 	Guarded    []string `json:"guarded"`
@@ -70,6 +71,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		Home:      string(inst.Dir),
 		Log:       inst.manager.Log(),
 		Process:   inst.Dir.Process(),
+		DiskFull:  inst.Dir.DiskFull(),
 		Region:    userdir.LocalRegion,
 		Guarded:   []string{},
 		Unguarded: []string{},
@@ -134,6 +136,8 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	n, err := c.Status(ctx)
 	switch {
+	case err != nil && s.DiskFull && !s.Joined:
+		s.Problem = "it opens again when the disk has room"
 	case err != nil:
 		s.Problem = problemOf(err)
 	case !n.Ready:

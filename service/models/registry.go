@@ -85,6 +85,7 @@ type Registry struct {
 	opts      Options
 	transport *http.Transport
 	cache     *cache
+	used      chan struct{} // wakes Run when a backend is used
 
 	mu      sync.Mutex
 	servers map[string]*server // by name of the backend
@@ -92,13 +93,21 @@ type Registry struct {
 
 // New returns a registry. Call [Registry.Run] if it serves more than one command.
 func New(opts Options) *Registry {
-	return &Registry{opts: opts, cache: newCache(opts.Dir), servers: map[string]*server{}, transport: &http.Transport{
+	transport := &http.Transport{
 		Proxy:       proxyForTLS,
 		DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second,
 		ForceAttemptHTTP2: true, DisableCompression: true, MaxIdleConnsPerHost: 64,
 		// llama.cpp closes a connection after 5 s, and a request sent at that moment would fail.
 		IdleConnTimeout: 4 * time.Second,
-	}}
+	}
+
+	return &Registry{
+		opts:      opts,
+		transport: transport,
+		cache:     newCache(opts.Dir),
+		used:      make(chan struct{}, 1),
+		servers:   map[string]*server{},
+	}
 }
 
 // proxyForTLS uses the environment's proxy only for https, because it could read other prompts.

@@ -85,6 +85,7 @@ func (r *Registry) served(ctx context.Context, b Backend, anew bool) *survey {
 
 	s.used = time.Now()
 	r.mu.Unlock()
+	periodic.Wake(r.used)
 	last := s.newest.Load()
 
 	// A server of this machine that is down refuses at once, so it can be asked each time. Another one costs a timeout.
@@ -117,17 +118,36 @@ func (r *Registry) Run(ctx context.Context) {
 
 	running.Go(func() { r.cache.run(ctx) })
 	for periodic.Sleep(ctx, time.Second) == nil {
-		r.mu.Lock()
-		for _, s := range r.servers {
-			last := s.newest.Load()
-			due := time.Since(s.used) < busyFor && time.Since(last.at) > last.interval()/2
-			if due && s.asking.TryLock() {
-				s.asking.Unlock()
-				running.Go(func() { r.renew(ctx, s, last) })
-			}
+		if busy := r.renewDue(ctx, &running); busy {
+			continue
 		}
-		r.mu.Unlock()
+
+		select {
+		case <-r.used:
+		case <-ctx.Done():
+		}
 	}
+}
+
+// renewDue starts the surveys that are due, and reports whether any backend is busy.
+func (r *Registry) renewDue(ctx context.Context, running *sync.WaitGroup) (busy bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, s := range r.servers {
+		if time.Since(s.used) >= busyFor {
+			continue
+		}
+
+		busy = true
+		last := s.newest.Load()
+		if time.Since(last.at) > last.interval()/2 && s.asking.TryLock() {
+			s.asking.Unlock()
+			running.Go(func() { r.renew(ctx, s, last) })
+		}
+	}
+
+	return busy
 }
 
 // ask asks a backend for its models.

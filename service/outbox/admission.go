@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
@@ -244,6 +245,9 @@ func lacksToken(err error) bool {
 }
 
 func unusableKey(err error) error {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+		return fmt.Errorf("%w: free some space", err)
+	}
 	return fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 }
 

@@ -4,10 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -35,20 +31,17 @@ type Callbacks struct {
 // submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
 func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
-		wakeup, err := o.openWakeup()
+		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
 		if err != nil {
 			return err
 		}
-
-		var listener sync.WaitGroup
-		defer listener.Wait()
-		listener.Go(func() { listen(wakeup, o.wake) })
+		defer stop()
 
 		o.Served.Store(true)
 		defer o.Served.Store(false)
 
 		sub.serve(ctx, service)
-		return wakeup.Close() // this ends listen
+		return nil
 	})
 }
 
@@ -133,39 +126,8 @@ func pauseOf(err error) time.Duration {
 	return pauseFault
 }
 
-// openWakeup opens the FIFO. It opens it for writing too, so that reading never returns EOF.
-func (o *Outbox) openWakeup() (*os.File, error) {
-	path := o.settings.Path(fileWakeup)
-	if err := syscall.Mkfifo(path, homefile.FileMode); err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, fmt.Errorf("make %s: %w", path, err)
-	}
-	f, err := os.OpenFile(path, os.O_RDWR|syscall.O_NONBLOCK, homefile.FileMode) //nolint:gosec // a file of the home
-	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, err)
-	}
-	return f, nil
-}
-
-// listen signals wake whenever a hook writes to the FIFO, until that is closed.
-func listen(fifo *os.File, wake chan<- struct{}) {
-	buffer := make([]byte, 512)
-	for {
-		if _, err := fifo.Read(buffer); err != nil {
-			return
-		}
-		periodic.Wake(wake)
-	}
-}
-
 // wakeService wakes a service in another process. Without a service it does nothing.
-func (o *Outbox) wakeService() {
-	f, err := os.OpenFile(o.settings.Path(fileWakeup), os.O_WRONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return
-	}
-	_, _ = f.Write([]byte{1}) // if the FIFO is full, the service has enough signals
-	_ = f.Close()
-}
+func (o *Outbox) wakeService() { homefile.Wake(o.settings.Path(fileWakeup)) }
 
 // SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
 // left; `bizra status --verbose` shows them.

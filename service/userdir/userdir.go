@@ -9,6 +9,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
@@ -131,3 +132,22 @@ func (d Dir) Approver() (public federation.Key, found bool, err error) {
 
 // Server returns the default data directory of `bizra node`.
 func (d Dir) Server() string { return home.Default(d.Path(Nodes)) }
+
+// With less room than this, a voter may be unable to start.
+const (
+	freeBytesMin = 64 << 20
+	freeFilesMin = 64
+)
+
+// DiskFull reports whether the folder's file system has next to no free bytes or inodes. It writes nothing.
+func (d Dir) DiskFull() bool {
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(string(d), &disk); err != nil {
+		return false
+	}
+
+	// A file system that does not count blocks or inodes reports a total of 0.
+	noBytes := disk.Blocks > 0 && float64(disk.Bavail)*float64(disk.Bsize) < freeBytesMin
+	noFiles := disk.Files > 0 && disk.Ffree < freeFilesMin
+	return noBytes || noFiles
+}

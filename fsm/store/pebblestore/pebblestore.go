@@ -93,6 +93,8 @@ type Options struct {
 	ReadOnly bool
 	// FS is the file system. If it is nil, the store uses the operating system's and logs warnings about slow disks.
 	FS vfs.FS
+	// NoSlowDiskWarnings saves the ticker that Pebble runs for each file that it writes.
+	NoSlowDiskWarnings bool
 	// Logger gets Pebble's messages; nil means slog.Default().
 	Logger *slog.Logger
 	// OnFatal may be nil. It is called once when the store fails. Pebble may hold mutexes during the call, so it must
@@ -149,7 +151,8 @@ func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
 		MaxOpenFiles:                filelimit.Share(openFilesMax, 8),
 		ReadOnly:                    o.ReadOnly,
 	}
-	if o.FS == vfs.Default {
+	p.Experimental.CompactionScheduler = newScheduler()
+	if o.FS == vfs.Default && !o.NoSlowDiskWarnings {
 		p.WithFSDefaults()
 	}
 

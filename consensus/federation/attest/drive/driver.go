@@ -27,6 +27,7 @@ const (
 
 const (
 	tickInterval    = time.Second
+	restInterval    = time.Minute     // replaces tickInterval; see Config.Alone
 	exchangeTimeout = 5 * time.Second // for one exchange
 )
 
@@ -48,6 +49,8 @@ type Config struct {
 	Access   *p2p.Access
 	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckInterval].
 	Leading func() bool
+	// Alone says that this node never has peers. The driver then rests while no seal waits for its certificate.
+	Alone bool
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
 	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
@@ -164,15 +167,23 @@ func (d *Driver) run() {
 	defer leaderCheck.Stop()
 
 	for {
+		// A ticker wakes the process only while somebody waits for it.
+		tickDue := tick.C
+		leaderCheckDue := leaderCheck.C
+		if d.cfg.Alone && d.leading && len(d.sealed) == 0 {
+			tickDue = time.After(restInterval)
+			leaderCheckDue = nil
+		}
+
 		var err error
 		select {
 		case <-d.ctx.Done():
 			return
-		case <-tick.C:
+		case <-tickDue:
 			err = d.step(attest.Tick{})
 		case <-d.signed:
 			err = d.step(attest.Tick{})
-		case <-leaderCheck.C:
+		case <-leaderCheckDue:
 		case <-d.inbox.wake:
 			err = d.processInbox()
 		case q := <-d.inbox.questions:
