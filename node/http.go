@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/storage/memory"
 	"github.com/bizra/bizra/storage/otlp"
@@ -44,6 +46,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))
 	cfg.Traces = n.traces
 	cfg.Log = n.log
+	cfg.Votes = n.hasVote
 	cfg.Origin = checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
@@ -60,6 +63,18 @@ func (n *Node) startHTTP() (err error) {
 
 	cfg.Memories = n.startMemories()
 	return n.serveHTTP(cfg)
+}
+
+// hasVote reports whether Raft counts this node's vote, as far as the node knows.
+func (n *Node) hasVote() bool {
+	status, err := n.status.Status()
+	if err != nil || n.region.Load() == nil {
+		return false
+	}
+
+	return slices.ContainsFunc(status.Voters, func(voter wire.VoterStatus) bool {
+		return voter.PeerID == status.PeerID && voter.Suffrage == wire.RoleVoter
+	})
 }
 
 // serveHTTP serves the API over libp2p, and at the node's address and its private socket if it has them.

@@ -3,17 +3,20 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"net"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // The flags of the root that say how to reach a region, and their variables.
@@ -199,8 +202,13 @@ func pinnedDocument(cmd *cobra.Command, flagValue string) (*federation.Document,
 	return trustedDocument(path)
 }
 
-// openOperatorKey opens the key in --operator-key, otherwise that of the context.
+// openOperatorKey opens the key in --operator-key, otherwise that of the context. "-" is standard input.
 func openOperatorKey(cmd *cobra.Command, flagValue string) (pci.Signer, error) {
+	// With `kubectl exec -i`, the key then reaches no disk of the cluster.
+	if flagValue == "-" {
+		return readOperatorKey(cmd)
+	}
+
 	if flagValue == "" {
 		mine, err := loginOf(cmd)
 		if err != nil {
@@ -211,4 +219,18 @@ func openOperatorKey(cmd *cobra.Command, flagValue string) (pci.Signer, error) {
 		}
 	}
 	return openKey("operator-key", flagValue, operatorKeyHelp)
+}
+
+func readOperatorKey(cmd *cobra.Command) (pci.Signer, error) {
+	text, err := userfile.ReadAll(cmd.InOrStdin(), "-", pci.KeyFileBytesMax, "operator key")
+	if err != nil {
+		return nil, err
+	}
+
+	parsed, _ := ssh.ParseRawPrivateKey(text) // its error could quote the key
+	key, ok := parsed.(*ed25519.PrivateKey)
+	if !ok {
+		return nil, usagef("--operator-key -: standard input must have a key file of bizra, without a passphrase")
+	}
+	return pci.NewKeyFromSeed([32]byte(key.Seed())), nil
 }

@@ -2,8 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
-	"crypto/rand"
 	"fmt"
 	"slices"
 	"time"
@@ -15,8 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -128,7 +126,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		opts.replace = change.Leaves
 	}
 
-	line, err := opts.newLine(cmd.Context(), operator, status, role)
+	line, err := login.NewLine(cmd.Context(), operator, status, role, opts.address)
 	if err != nil {
 		return err
 	}
@@ -158,44 +156,6 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		return nil
 	}
 	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
-}
-
-// newLine returns a line with a new secret, for the region of a status.
-func (opts *inviteOptions) newLine(
-	ctx context.Context, operator *operate.Operator, status *client.Status, role grant.Role,
-) (*invitation.Line, error) {
-	line := &invitation.Line{Role: role, Federation: status.Federation, Region: status.Region, Addresses: opts.address}
-	_, _ = rand.Read(line.Secret[:]) // it never fails
-
-	document, _, err := operate.InForce(ctx, operator.Client)
-	if err != nil {
-		return nil, err
-	}
-
-	// The newcomer trusts whichever document the line names.
-	line.Document = document.Digest()
-	if err := operator.Confirm(ctx, line.Document); err != nil {
-		return nil, err
-	}
-
-	if status.VoterHistory != "" && !pci.DecodeHex(line.History[:], status.VoterHistory) {
-		return nil, fmt.Errorf("node %s has sent no valid digest of the history of voters", status.Node)
-	}
-
-	if len(line.Addresses) > 0 {
-		return line, nil
-	}
-
-	known, err := operator.Client.Peers(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	line.Addresses = operate.ContactAddresses(status, known.Peers)
-	if len(line.Addresses) == 0 {
-		return nil, fmt.Errorf("node %s knows no address of a voter: name one with --address", status.Node)
-	}
-	return line, nil
 }
 
 // showLine prints the newcomer's command to standard output, and its explanation to standard error.

@@ -144,7 +144,7 @@ A command uses the first of these:
 	root.SetFlagErrorFunc(explainFlagError)
 
 	addCommandGroups(root)
-	root.AddCommand(newGuardCommand(), newServiceCommand(), newVersionCommand(), newManCommand())
+	root.AddCommand(newGuardCommand(), newServiceCommand(), newKubernetesCommand(), newVersionCommand(), newManCommand())
 
 	tellApart(root)
 	fitHelp(root)

@@ -71,6 +71,9 @@ type Config struct {
 	Activity *activity.Index
 	// Memories reads the index of memories. It may be nil.
 	Memories *recall.Follower
+
+	// Votes reports whether the node has a vote. It must not ask other nodes. nil means that it has none.
+	Votes func() bool
 }
 
 func (c Config) withDefaults() Config {

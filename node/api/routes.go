@@ -419,7 +419,12 @@ func (s *Server) nodeRoutes() []route {
 			"Test which voters of the region this node can connect to, and which can connect to it",
 			s.backend.Reachability),
 		get(access.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
-		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready),
+		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready, param{
+			in:      inQuery,
+			name:    "as",
+			choices: []string{"voter"},
+			about:   "Also require that the node votes",
+		}),
 		{
 			method:   http.MethodGet,
 			path:     "/metrics",

@@ -99,6 +99,8 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	if _, ok := connlimit.Unwrap(c).(privateConn); ok {
 		ctx = context.WithValue(ctx, callerKey{}, access.Identity{Name: "the private socket", Role: access.Operator})
 	}
+
+	ctx = withConnectTime(ctx, c)
 	return connlimit.WithConn(withAddress(withPeerKey(ctx, c), c), c)
 }
 
@@ -142,7 +144,7 @@ type health struct {
 func (s *Server) healthy(*http.Request, args) (*reply, error) { return jsonReply(health{"ok"}, nil) }
 
 // ready needs no request slot, because a busy node can still get more work.
-func (s *Server) ready(r *http.Request, _ args) (*reply, error) {
+func (s *Server) ready(r *http.Request, a args) (*reply, error) {
 	if s.draining.Load() {
 		return nil, &Unavailable{Reason: "This node is shutting down"}
 	}
@@ -154,6 +156,10 @@ func (s *Server) ready(r *http.Request, _ args) (*reply, error) {
 		notReady := failf(http.StatusServiceUnavailable, "This node is not ready: %v", err)
 		notReady.retryAfter = time.Second
 		return nil, notReady
+	}
+
+	if a["as"] == "voter" && (s.cfg.Votes == nil || !s.cfg.Votes()) {
+		return nil, &Unavailable{Reason: "This node has no vote", RetryAfter: time.Second}
 	}
 
 	return jsonReply(health{"ready"}, nil)

@@ -30,6 +30,7 @@ func (s *Server) wrap(rt *route) http.Handler {
 		id := requestID(r)
 		began := time.Now()
 		w.Header().Set(wire.HeaderRequestID, id)
+		retireIfOld(w, r)
 		nothingToRead(w, r)
 
 		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].

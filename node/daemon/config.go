@@ -39,7 +39,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 
 	cfg.Home = o.home
 	makesHome := o.init != "" || len(cfg.Join) > 0
-	if cfg.Home == "" && (!makesHome || o.homeFrom != "") {
+	if cfg.Home == "" && !makesHome {
 		return cfg, usage.Errorf(
 			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join")
 	}

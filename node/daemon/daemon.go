@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/pprof"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -27,9 +26,6 @@ import (
 
 // PortDefault is the port on which a node listens for other nodes, unless an option names another.
 const PortDefault = "4420"
-
-// fileInvitation is what the folder of --data-dir-from may have instead of a home.
-const fileInvitation = "invitation"
 
 const (
 	catchUpTimeout = 10 * time.Second
@@ -80,11 +76,6 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	daemon.level.Set(options.logLevel())
 	cfg.Version = program.Version
 	cfg.Log = program.NewLog(&daemon.level)
-	if options.homeFrom != "" && cfg.Invitation == nil {
-		if err := home.Fill(cfg.Home, options.homeFrom); err != nil {
-			return nil, err
-		}
-	}
 
 	if cfg.API.Open && !StaysHere(cfg.HTTP) {
 		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http",
@@ -151,10 +142,6 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 	given := o.join
 	if fromEnv := os.Getenv(invitation.Env); len(given) == 0 && fromEnv != "" {
 		given = []string{fromEnv}
-	}
-
-	if mounted := filepath.Join(o.homeFrom, fileInvitation); o.homeFrom != "" && isFile(mounted) {
-		given = append(slices.Clip(given), mounted)
 	}
 
 	for _, text := range given {

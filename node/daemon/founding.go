@@ -60,14 +60,10 @@ func (o *Options) checkInit(cfg *node.Config) error {
 		return usage.Errorf("--init %w", err)
 	}
 
-	switch {
-	case o.homeFrom != "":
-		return usage.Errorf("--init makes its own keys: remove --data-dir-from")
-	case cfg.Invitation == nil && len(cfg.Join) > 0:
+	if cfg.Invitation == nil && len(cfg.Join) > 0 {
 		return usage.Errorf("--init with --join needs a line from `bizra invite region`, not only an address")
-	default:
-		return nil
 	}
+	return nil
 }
 
 // invitedRoles returns the roles that an invitation in the option join may have.

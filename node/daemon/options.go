@@ -33,7 +33,7 @@ type Options struct {
 	flags   *pflag.FlagSet
 	partial bool // only one setting is being checked, and others may be missing
 
-	file, home, homeFrom   string
+	file, home             string
 	init                   string
 	listen, announce, join []string
 	portMap                bool
@@ -75,9 +75,6 @@ func NewOptions() *Options {
 	flags.StringVar(&opts.init, "init", "",
 		"be the first server of `FEDERATION/REGION`, or with --join of a further REGION; with data, it just resumes")
 	flags.StringVar(&opts.home, "data-dir", "", "the node's home (default: a folder in ~/.bizra/nodes)")
-	flags.StringVar(&opts.homeFrom, "data-dir-from", "",
-		"folder to copy into the home if the home is empty, such as a mounted secret; "+
-			"if it has a file \"invitation\", the node joins with that")
 	flags.StringArrayVar(&opts.listen, "listen", nil,
 		"multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: "+
 			"port 4420 on all addresses, TCP and QUIC)")

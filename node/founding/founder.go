@@ -51,6 +51,8 @@ type Founder struct {
 	NewHost    func(p2p.Config) (host.Host, error)
 	// Waiting is called once the federation has recorded the region's request. resume is a file with the line.
 	Waiting func(fingerprint, resume string)
+	// Keep is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
+	Keep func(*login.Context) error
 
 	server    peer.AddrInfo
 	serverKey federation.Key
@@ -93,6 +95,12 @@ func (f *Founder) Login(ctx context.Context) (*login.Context, error) {
 
 	if own == nil || !exists(own.Path(fileSent)) {
 		if own, err = f.prepare(ctx, own); err != nil {
+			return nil, err
+		}
+	}
+
+	if f.Keep != nil {
+		if err := f.Keep(own); err != nil {
 			return nil, err
 		}
 	}

@@ -143,46 +143,6 @@ var ErrNoHome = errors.New("not a node's home")
 // Path returns the path of a file or folder in the home.
 func (h *Home) Path(name string) string { return filepath.Join(h.Dir, name) }
 
-// Fill copies a home from a read-only folder, such as a mounted secret, unless dir is a home already.
-func Fill(dir, from string) error {
-	if _, err := os.Stat(filepath.Join(dir, FileNode)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	names := []string{FileDocument, FileBootstrap, FileLogKey, FileCosignKey}
-	for _, key := range []string{FileLogKey, FileCosignKey} { // later keys have a number in their names
-		later, err := filepath.Glob(filepath.Join(from, strings.TrimSuffix(key, ".key")+"-*.key"))
-		if err != nil {
-			return fmt.Errorf("copy the home from %s: %w", from, err)
-		}
-		for _, path := range later {
-			names = append(names, filepath.Base(path))
-		}
-	}
-
-	// FileNode makes a folder a home, so copy it last. If the copy is interrupted, the next call repeats it.
-	for _, name := range append(names, FileNodeKey, FileNode) {
-		content, err := readFile(filepath.Join(from, name))
-		if errors.Is(err, fs.ErrNotExist) {
-			if name != FileNode {
-				continue
-			}
-			err = fmt.Errorf(
-				"%w: it has no %s; if it is a mounted secret, create the secret, and then recreate the pod",
-				ErrNoHome, FileNode)
-		}
-
-		if err == nil {
-			err = durable.Replace(filepath.Join(dir, name), content)
-		}
-		if err != nil {
-			return fmt.Errorf("copy the home from %s: %w", from, err)
-		}
-	}
-
-	return nil
-}
-
 // Open reads a home and checks that its files are consistent.
 func Open(dir string) (*Home, error) {
 	opened := &Home{Dir: dir}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/founding"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/kube"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+func newKubernetesCommand() *cobra.Command {
+	cmd := group("kubernetes", "Do the work of the Helm chart's pods",
+		"The chart runs these commands. See docs/guides/kubernetes.md.", "  bizra kubernetes setup acme",
+		newPodPrepareCommand(), newPodSetupCommand(), newPodTestCommand(), newPodPauseCommand())
+	cmd.Hidden = true
+	return cmd
+}
+
+func newPodPrepareCommand() *cobra.Command {
+	pod := &kube.Pod{Dir: home.PackagedDir}
+	cmd := &cobra.Command{
+		Use:     "prepare RELEASE POD FEDERATION/REGION",
+		Short:   "Make the home of a voter's pod, unless it has one",
+		Args:    takes("a release", "a pod", "a region"),
+		Example: "  bizra kubernetes prepare acme acme-0 acme/eu",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if pod.Secrets, err = kube.InCluster(args[0]); err != nil {
+				return err
+			}
+			if pod.Region, err = founding.ParseName(args[2]); err != nil {
+				return err
+			}
+			if pod.Joins, err = invitation.Read(""); err != nil && !errors.Is(err, invitation.ErrNone) {
+				return err
+			}
+
+			pod.Name = args[1]
+			pod.Host.Listen = daemon.ListenDefault(daemon.PortDefault)
+			pod.Host.Version = programVersion()
+			pod.Log = newLogger(cmd, slog.LevelInfo)
+			return pod.Prepare(cmd.Context())
+		},
+	}
+
+	cmd.Flags().StringArrayVar(&pod.Host.Announce, "announce", nil, "multiaddr of the pod; may be repeated")
+	return cmd
+}
+
+func newPodSetupCommand() *cobra.Command {
+	setup := &kube.Setup{Dir: home.PackagedDir}
+	cmd := &cobra.Command{
+		Use:     "setup RELEASE",
+		Short:   "Found the region of a release, once",
+		Args:    takes("a release"),
+		Example: "  bizra kubernetes setup acme --voters 3",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if setup.Secrets, err = kube.InCluster(args[0]); err != nil {
+				return err
+			}
+
+			setup.Release = args[0]
+			setup.Version = programVersion()
+			setup.Log = newLogger(cmd, slog.LevelInfo)
+			return setup.Run(cmd.Context())
+		},
+	}
+
+	cmd.Flags().IntVar(&setup.Voters, "voters", 3, "number of the voters' pods")
+	return cmd
+}
+
+func newPodTestCommand() *cobra.Command {
+	opts := &clientOptions{}
+	cmd := &cobra.Command{
+		Use:     "test",
+		Short:   "Submit proofs as the agent in $BIZRA_TEST_AGENT",
+		Args:    takes(),
+		Example: "  bizra kubernetes test --node https://acme:8420",
+		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, _ []string) error {
+			session, err := kube.Prove(cmd.Context(), region, os.Getenv("BIZRA_TEST_AGENT"))
+			if err != nil {
+				return err
+			}
+			return showf(cmd, map[string]string{"session": session}, "accepted: the proofs of session %s\n", session)
+		}),
+	}
+
+	opts.addNodeFlag(cmd)
+	return cmd
+}
+
+func newPodPauseCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "pause",
+		Short:   "Keep a pod running without a node",
+		Args:    takes(),
+		Example: "  bizra kubernetes pause",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			<-cmd.Context().Done()
+			return nil
+		},
+	}
+}
