@@ -153,11 +153,11 @@ agent-clis) ## Run six real agent CLIs with the hook: a denial, a crash, a missi
 chart) ## Render the Helm chart, decode the result into the types of Kubernetes, and load compose.yaml
 	"$GO" test -C deploy/helm/check ./...
 	;;
-cluster) ## Give the chart and the Jobs of the simulator to a real API server, and run the commands of their guides (needs the programs of Kubernetes, etcd and helm)
+cluster) ## Give the chart and the Jobs of the simulator to a real API server, without pods (needs the programs of Kubernetes, etcd and helm)
 	build
 	PATH=$PWD/bin:$PATH "$GO" test -C deploy/helm/check -count=1 -v -tags cluster -run '^TestCluster' .
 	;;
-kind) ## Install the chart in a kind cluster, wait until the region is ready, and submit a proof (needs docker, kubectl, helm and openssl)
+kind) ## Run the Kubernetes guide in a kind cluster (needs docker, kubectl, helm and jq)
 	make --no-print-directory build image BUILD_IMAGE='docker build'
 	test/tools/kind.sh
 	;;

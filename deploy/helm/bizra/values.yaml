@@ -1,16 +1,36 @@
-# The region's nodes, one for each pod. The secret bizra-NAME contains the home of each (see docs/guides/kubernetes.md).
-nodes: [eu-1, eu-2, eu-3]
+# Names of the federation (default: the release's name) and of this region. They cannot change later.
+federation: ""
+region: eu
 
-# Set this to false after the region has started for the first time. A voter that lost its volume then stops instead of bootstrapping the region
-# again.
-bootstrap: true
+# To join a federation instead of founding one: a Secret whose key `invitation` has the line of `bizra invite region`.
+joinSecret: ""
 
-# Nodes without a vote, which answer reads. The secret bizra-NAME contains the line of each, from `bizra invite member`, as `invitation`. Their number
-# follows the load.
+# Pods with a vote. After the installation, an operator must agree to each change (see docs/guides/kubernetes.md).
+voters: 3
+
+# Pods without a vote, which answer reads. If max is above count, their number follows the load, up to 100.
 members:
-  nodes: []
-  min: 1
+  count: 0
+  max: 0
   cpu: 70 # percent of the requested processor time, above which one more is started
+
+# How long a restarted voter must be ready before the next one stops. Keep it above the lifetime of DNS answers.
+minReadySeconds: 35
+
+clusterDomain: cluster.local
+
+# Further addresses of each voter, for other clusters and laptops, such as /dns4/$(POD_NAME).example.org/tcp/4420.
+announce: []
+
+# Copies the ledger to the volume RELEASE-backup, which stays when the release is removed.
+backup:
+  enabled: true
+  schedule: "*/10 * * * *"
+  folder: ledger # on that volume; choose a new one if a recovery has lost entries that the backup has
+  storage: {size: 50Gi, className: ""}
+
+# Name of a voter's pod, such as acme-0. THIS STOPS ALL VOTERS, and gives that pod's volume to the pod RELEASE-maintenance.
+maintenance: ""
 
 image:
   repository: ghcr.io/bizra/bizra
@@ -18,7 +38,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Secret of type kubernetes.io/tls for the HTTP interface.
+# Secret of type kubernetes.io/tls for the HTTP interface, with ca.crt. Empty: the chart makes one for ten years.
+# Set it if you use `helm template` or Argo CD, which would make a new one each time.
 tlsSecret: ""
 
 # Set this in place of tlsSecret if the cluster encrypts the traffic between pods, as a service mesh does. Clients then use plain HTTP.
@@ -28,9 +49,6 @@ encryptedNetwork: false
 # a `ca.crt`, nodes also trust that authority, for example for a parent. After a change, restart the pods.
 accessSecret: ""
 
-# The chart requires encryption. This allows a region without it, whose tokens cross the cluster in plain text.
-insecureHTTP: false
-
 # More options of `bizra node`, such as {min-free: 1024}. `bizra node --print-config` lists them.
 settings: {}
 
@@ -39,7 +57,7 @@ storage:
   className: ""
 
 resources:
-  requests: {cpu: 500m, memory: 512Mi}
+  requests: {cpu: 100m, memory: 512Mi} # fits a test cluster; give a busy region a core or more
   limits: {memory: 2Gi}
 
 nodeSelector: {}
@@ -51,8 +69,6 @@ lake:
   # s3://BUCKET/PREFIX, or the address of a REST catalog. Empty: a volume.
   location: ""
   storage: {size: 20Gi, className: ""} # of that volume, which stays when the release is removed
-  # Token with the role reader: {name: SECRET, key: KEY}
-  tokenSecret: {}
   # Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   envSecret: ""
   # Iceberg's properties, such as {s3.region: eu-west-1}. A value $(NAME) comes from envSecret.
@@ -61,7 +77,7 @@ lake:
   serviceAccountName: ""
   repository: ghcr.io/bizra/bizra-lake # the tag is that of image
   resources:
-    requests: {cpu: 250m, memory: 512Mi}
+    requests: {cpu: 100m, memory: 512Mi}
     limits: {memory: 2Gi}
 
 networkPolicy:
@@ -74,8 +90,6 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   labels: {}
-  # Token of a Prometheus with the role agent: {name: SECRET, key: KEY}
-  tokenSecret: {}
 
 # Alerts for the Prometheus Operator. They cover all regions that one Prometheus watches, so enable them for one of these regions.
 prometheusRule:

@@ -3,7 +3,6 @@
 package check
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -15,9 +14,11 @@ import (
 	"helm.sh/helm/v3/pkg/engine"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -26,8 +27,11 @@ import (
 
 // everything has a value for each setting of the chart.
 const everything = `
-nodes: [us-1]
-bootstrap: false
+region: us
+voters: 1
+joinSecret: join
+maintenance: acme-0
+announce: [/dns4/$(POD_NAME).example.org/tcp/4420]
 tlsSecret: tls
 image: {tag: 1.2.3}
 imagePullSecrets: [{name: registry}]
@@ -36,11 +40,11 @@ storage: {size: 1Ti, className: fast}
 nodeSelector: {disk: fast}
 tolerations: [{key: x, operator: Exists}]
 networkPolicy: {clients: [{namespaceSelector: {matchLabels: {a: b}}}]}
-serviceMonitor: {enabled: true, labels: {release: prometheus}, tokenSecret: {name: scraper, key: token}}
+serviceMonitor: {enabled: true, labels: {release: prometheus}}
 prometheusRule: {enabled: true, labels: {release: prometheus}}
 accessSecret: access
-members: {nodes: [us-2, us-3], min: 2, cpu: 50}
-lake: {enabled: true, tokenSecret: {name: lake, key: token}, storage: {size: 1Ti, className: fast}, envSecret: s3, options: {a.b: c}, serviceAccountName: lake}
+members: {count: 2, max: 3, cpu: 50}
+lake: {enabled: true, storage: {size: 1Ti, className: fast}, envSecret: s3, options: {a.b: c}, serviceAccountName: lake}
 `
 
 // renderFiles returns the chart's templates, filled with values.
@@ -66,7 +70,7 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 // render returns the objects that the chart creates, by kind and name.
 func render(t *testing.T, values string) map[string]runtime.Object {
 	t.Helper()
-	files, err := renderFiles(t, "insecureHTTP: true\n"+values)
+	files, err := renderFiles(t, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +78,7 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{
 		appsv1.AddToScheme, corev1.AddToScheme, autoscalingv2.AddToScheme, monitoringv1.AddToScheme,
-		networkingv1.AddToScheme, policyv1.AddToScheme,
+		networkingv1.AddToScheme, policyv1.AddToScheme, batchv1.AddToScheme, rbacv1.AddToScheme,
 	} {
 		if err := add(scheme); err != nil {
 			t.Fatal(err)
@@ -119,7 +123,7 @@ func TestChart(t *testing.T) {
 			"",
 			[]string{
 				"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme",
-				"NetworkPolicy acme", "ConfigMap acme",
+				"NetworkPolicy acme", "ConfigMap acme", "Secret acme-tls", "CronJob acme-backup", "Pod acme-test",
 			},
 		},
 		"everything": {
@@ -141,59 +145,30 @@ func TestChart(t *testing.T) {
 
 // TestOpenInterfaceNeedsConsent checks that the chart does not serve other pods without protection by default.
 func TestOpenInterfaceNeedsConsent(t *testing.T) {
-	for values, allowed := range map[string]bool{
-		"":                                       false,
-		"tlsSecret: tls":                         true,
-		"accessSecret: access":                   false,
-		"settings: {oidc-issuer: x}":             false,
-		"encryptedNetwork: true":                 true,
-		"{tlsSecret: tls, accessSecret: access}": true,
-		"{encryptedNetwork: true, accessSecret: access}":                         true,
-		"insecureHTTP: true":                                                     true,
-		"{tlsSecret: tls, settings: {oidc-issuer: x}}":                           false,
-		"{tlsSecret: tls, settings: {oidc-issuer: x, oidc-cookie-secret: file}}": true,
-	} {
-		if _, err := renderFiles(t, values); (err == nil) != allowed {
-			t.Errorf("with the values %q, rendering ends with %v; want success: %v", values, err, allowed)
+	for values, wantTLS := range map[string]bool{"": true, "tlsSecret: tls": true, "encryptedNetwork: true": false} {
+		config := object[*corev1.ConfigMap](t, render(t, values), "ConfigMap acme").Data["node.yaml"]
+		if strings.Contains(config, "tls-cert") != wantTLS || strings.Contains(config, "insecure-http") == wantTLS {
+			t.Errorf("with the values %q, the configuration is %q; want TLS: %v", values, config, wantTLS)
 		}
 	}
 }
 
-// TestKeysOfPods checks which files each pod gets.
-func TestKeysOfPods(t *testing.T) {
-	for _, founding := range []bool{true, false} {
-		set, ok := render(t, fmt.Sprintf("bootstrap: %v", founding))["StatefulSet acme"].(*appsv1.StatefulSet)
-		if !ok || *set.Spec.Replicas != 3 {
-			t.Fatalf("the StatefulSet is %+v", set)
+func TestRefusedValues(t *testing.T) {
+	for values, want := range map[string]string{
+		"settings: {oidc-issuer: x}":               "oidc-cookie-secret",
+		"{tlsSecret: tls, encryptedNetwork: true}": "turns TLS off",
+		"members: {max: 101}":                      "100 pods",
+	} {
+		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("with the values %q, rendering ends with %v; want %q", values, err, want)
 		}
+	}
+}
 
-		for _, v := range set.Spec.Template.Spec.Volumes {
-			if v.Name != "keys" {
-				continue
-			}
-
-			second := v.Projected.Sources[1].Secret
-			if second.Name != "bizra-eu-2" {
-				t.Errorf("the second pod gets the home in %s", second.Name)
-			}
-
-			mayFound := false
-			for _, i := range second.Items {
-				if i.Path != "acme-1/"+i.Key {
-					t.Errorf("the second pod cannot see %s", i.Path)
-				}
-				mayFound = mayFound || i.Key == "bootstrap"
-			}
-
-			if mayFound != founding {
-				t.Errorf("with bootstrap %v, a voter that lost its volume bootstraps the region again: %v",
-					founding, mayFound)
-			}
-		}
-
-		if m := set.Spec.Template.Spec.Containers[0].VolumeMounts[2]; m.Name != "keys" || m.SubPathExpr != "$(POD_NAME)" {
-			t.Errorf("pods see each other's keys: %+v", m)
-		}
+func TestVotersCannotReadTheOperatorsKeys(t *testing.T) {
+	rules := object[*rbacv1.Role](t, render(t, ""), "Role acme-voter").Rules
+	if len(rules) != 1 || !slices.Equal(rules[0].ResourceNames, []string{"acme-invitations"}) {
+		t.Errorf("voters have the rules %+v, want only their invitations", rules)
 	}
 }
 
@@ -207,7 +182,7 @@ func TestAuthorityOfPods(t *testing.T) {
 
 // TestMembers checks that members are scaled, and are separate from the voters.
 func TestMembers(t *testing.T) {
-	objects := render(t, "members: {nodes: [eu-4, eu-5]}")
+	objects := render(t, "members: {max: 2}")
 	voters, ok1 := objects["StatefulSet acme"].(*appsv1.StatefulSet)
 	members, ok2 := objects["StatefulSet acme-members"].(*appsv1.StatefulSet)
 	scaler, ok3 := objects["HorizontalPodAutoscaler acme-members"].(*autoscalingv2.HorizontalPodAutoscaler)
@@ -234,12 +209,6 @@ func TestMembers(t *testing.T) {
 		s, ok := objects[name].(*corev1.Service)
 		if !ok || !labels.SelectorFromSet(s.Spec.Selector).Matches(labels.Set(members.Spec.Template.Labels)) {
 			t.Errorf("%s does not lead to members", name)
-		}
-	}
-
-	for _, v := range members.Spec.Template.Spec.Volumes {
-		if v.Name == "keys" && (v.Projected.Sources[0].Secret.Name != "bizra-eu-4" || v.Projected.Sources[0].Secret.Items[0].Path != "acme-members-0/federation.json") {
-			t.Errorf("the first member gets %+v", v.Projected.Sources[0].Secret)
 		}
 	}
 }

@@ -166,17 +166,6 @@ func (c *cluster) await(t *testing.T, script, want string) {
 	}
 }
 
-// follow runs the commands in a section of docs/guides/kubernetes.md.
-func (c *cluster) follow(t *testing.T, heading string) {
-	t.Helper()
-	for _, script := range commands(t, "kubernetes.md", heading) {
-		// No pod runs here, so no region can give a login, an invitation or a token.
-		if !strings.Contains(script, "port-forward") {
-			c.run(t, strings.NewReplacer("bizra invite", "echo", "bizra token create", "echo").Replace(script))
-		}
-	}
-}
-
 // commands returns the blocks of commands in a section of a guide.
 func commands(t *testing.T, guide, heading string) (blocks []string) {
 	t.Helper()
@@ -230,7 +219,7 @@ func TestClusterRunsShares(t *testing.T) {
 	c.run(t, lines[3]+"\n"+lines[4])
 }
 
-// TestCluster gives the chart to a real API server, and runs the commands of docs/guides/kubernetes.md.
+// TestCluster gives the chart to a real API server, which also validates the objects for the Prometheus Operator.
 func TestCluster(t *testing.T) {
 	c := startCluster(t)
 	module, err := exec.Command("go", "mod", "download", "-json", prometheusOperator).Output()
@@ -245,35 +234,18 @@ func TestCluster(t *testing.T) {
 	done`)
 	c.await(t, "kubectl get servicemonitors,prometheusrules -o name", "")
 
-	t.Run("dry run", func(t *testing.T) { dryRun(t, c) })
-	t.Run("one region", func(t *testing.T) { oneRegion(t, c) })
-	t.Run("four regions", func(t *testing.T) {
-		c.follow(t, "Run four regions in one cluster")
-
-		// Each address in the federation document must be the name of a pod that has the keys of that node.
-		var want []string
-		for _, r := range []string{"ap", "eu", "sa", "us"} {
-			for i := range 3 {
-				host := fmt.Sprintf("acme-%d.acme-nodes.bizra-%s", i, r)
-				c.run(t, fmt.Sprintf("bizra federation show world/federation.json | grep -A2 -w %s-%d | grep -F %s.svc",
-					r, i+1, host))
-				want = append(want, fmt.Sprintf("%s bizra-%s-1 bizra-%[2]s-2 bizra-%[2]s-3", host, r))
-			}
-		}
-
-		c.await(t, `kubectl get pods -A --field-selector metadata.namespace!=agents -o jsonpath='{range .items[*]}`+
-			`{.spec.hostname}.{.spec.subdomain}.{.metadata.namespace} {..sources[*].secret.name}{"\n"}{end}'`, strings.Join(want, "\n"))
-	})
+	dryRun(t, c)
 }
 
 func dryRun(t *testing.T, c *cluster) {
 	const apply = " | kubectl apply --server-side --dry-run=server --validate=strict --warnings-as-errors -f -"
+	c.await(t, "kubectl get serviceaccount default -o name", "serviceaccount/default")
 	c.write(t, "everything.yaml", everything)
 	for _, values := range []string{
-		"--set insecureHTTP=true",
-		"--set tlsSecret=tls,accessSecret=access --set 'members.nodes={eu-4,eu-5}' --set serviceMonitor.enabled=true --set prometheusRule.enabled=true",
+		"",
+		"--set tlsSecret=tls,accessSecret=access --set members.count=2 --set serviceMonitor.enabled=true --set prometheusRule.enabled=true",
 		"--set accessSecret=access,encryptedNetwork=true -f deploy/helm/four-regions.yaml",
-		"--set insecureHTTP=true --set image.tag=1 --set networkPolicy.enabled=false",
+		"--set image.tag=1 --set networkPolicy.enabled=false",
 		"-f everything.yaml",
 	} {
 		c.run(t, "helm template acme deploy/helm/bizra "+values+apply)
@@ -283,56 +255,10 @@ func dryRun(t *testing.T, c *cluster) {
 	for change, want := range map[string]string{
 		"s/runAsNonRoot: true/runAsNonRoot: false/": "PodSecurity",
 		"s/relabelings:/relabellings:/":             "relabellings",
-		"s/maxReplicas: 2/maxReplicas: 1/":          "minReplicas",
+		"s/maxReplicas: 3/maxReplicas: 1/":          "minReplicas",
 	} {
 		if out, err := c.try(t, "helm template acme deploy/helm/bizra -f everything.yaml | sed '"+change+"'"+apply); err == nil || !strings.Contains(out, want) {
 			t.Errorf("after %s, the dry run ends with %v; want an error about %s:\n%s", change, err, want, out)
 		}
 	}
-}
-
-func oneRegion(t *testing.T, c *cluster) {
-	// Only a claim that is bound can grow, and nothing here provides volumes.
-	storage := `
-{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, allowVolumeExpansion: true,
- metadata: {name: disks, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}`
-	for i := range 5 {
-		storage += fmt.Sprintf(`
----
-{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk-%d},
- spec: {storageClassName: disks, capacity: {storage: 50Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /disk}}}`, i)
-	}
-	c.write(t, "storage.yaml", "---"+storage)
-	c.run(t, "kubectl create -f storage.yaml")
-	get := func(kind, field string) string {
-		return "kubectl -n agents get " + kind + " -o jsonpath='{.items[*]" + field + "}'"
-	}
-
-	c.follow(t, "Start a region of three nodes")
-	c.await(t, get("pods", ".metadata.name"), "acme-0 acme-1 acme-2")
-	c.follow(t, "Answer more reads")
-	c.await(t, get("pods", ".metadata.name"), "acme-0 acme-1 acme-2 acme-members-0")
-
-	// An upgrade of the chart must not undo what the autoscaler did.
-	c.run(t, "kubectl -n agents scale statefulset acme-members --replicas 2")
-	c.follow(t, "Upgrade")
-	c.await(t, get("statefulsets", ".spec.replicas"), "3 2")
-	c.await(t, get("statefulsets", "..image"), "ghcr.io/bizra/bizra:0.2.0 ghcr.io/bizra/bizra:0.2.0")
-
-	c.await(t, get("pvc", ".status.phase"), "Bound Bound Bound Bound Bound")
-	if out, err := c.try(t, "helm -n agents upgrade acme deploy/helm/bizra --reuse-values --set storage.size=100Gi"); err == nil || !strings.Contains(out, "Forbidden") {
-		t.Errorf("docs/guides/kubernetes.md says that Kubernetes refuses a new size, but the upgrade ends with %v:\n%s",
-			err, out)
-	}
-	c.follow(t, "Make the volumes larger")
-	c.await(t, get("pvc", ".spec.resources.requests.storage"), "100Gi 100Gi 100Gi 100Gi 100Gi")
-	c.await(t, get("statefulsets", "..requests.storage"), "100Gi 100Gi")
-	c.await(t, get("pods -l app.kubernetes.io/component=voter", "..ownerReferences[*].name"), "acme acme acme")
-
-	c.follow(t, "Replace a node that lost its volume")
-	c.await(t, "kubectl -n agents get pod acme-1 -o jsonpath='{..sources[1].secret.name}'", "bizra-eu-6")
-	c.await(t, "kubectl -n agents get pvc home-acme-1 -o jsonpath='{.status.phase}{.metadata.deletionTimestamp}'", "Pending")
-
-	c.follow(t, "Keep a data lake")
-	c.await(t, get("pods -l app.kubernetes.io/name=bizra-lake", "..claimName"), "acme-lake")
 }

@@ -29,10 +29,9 @@ func TestLakeIsOptional(t *testing.T) {
 		}
 	}
 	for values, want := range map[string]string{
-		"lake: {enabled: true}": "set lake.tokenSecret",
-		"lake: {enabled: true, tokenSecret: {name: a, key: b}, location: /lake}": "lake.location must",
+		"lake: {enabled: true, location: /lake}": "lake.location must",
 	} {
-		if _, err := renderFiles(t, "insecureHTTP: true\n"+values); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with the values %q, rendering ends with %v; want %q", values, err, want)
 		}
 	}
@@ -48,7 +47,7 @@ func TestLakeOnAVolume(t *testing.T) {
 	if claim := object[*corev1.PersistentVolumeClaim](t, objects, "PersistentVolumeClaim acme-lake"); pod.Volumes[0].PersistentVolumeClaim.ClaimName != claim.Name {
 		t.Errorf("the lake is on the volume %+v", pod.Volumes[0])
 	}
-	if c.Env[0].ValueFrom.SecretKeyRef.Name != "lake" || c.Env[1].Name != "SSL_CERT_FILE" || !*pod.SecurityContext.RunAsNonRoot {
+	if c.Env[0].ValueFrom.SecretKeyRef.Key != "reader-token" || c.Env[1].Name != "SSL_CERT_FILE" || !*pod.SecurityContext.RunAsNonRoot {
 		t.Errorf("the environment is %+v, and the user %+v", c.Env, pod.SecurityContext)
 	}
 
@@ -60,13 +59,13 @@ func TestLakeOnAVolume(t *testing.T) {
 		seen = append(seen, source.Secret.Name+"/"+source.Secret.Items[0].Key)
 	}
 
-	if want := []string{"bizra-us-1/federation.json", "tls/ca.crt"}; !slices.Equal(seen, want) {
+	if want := []string{"acme-region/federation.json", "tls/ca.crt"}; !slices.Equal(seen, want) {
 		t.Errorf("the exporter sees %q, want %q", seen, want)
 	}
 }
 
 func TestLakeOnS3(t *testing.T) {
-	objects := render(t, "settings: {open-http: true}\nlake: {enabled: true, location: 's3://bucket/lake', envSecret: s3, options: {s3.region: eu-west-1}}")
+	objects := render(t, "encryptedNetwork: true\nlake: {enabled: true, location: 's3://bucket/lake', envSecret: s3, options: {s3.region: eu-west-1}}")
 	c := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Spec.Containers[0]
 	for _, want := range []string{"s3://bucket/lake", "--node=http://acme:8420", "--option=s3.region=eu-west-1"} {
 		if !slices.Contains(c.Args, want) {
@@ -96,8 +95,8 @@ func TestLakeNetwork(t *testing.T) {
 	}
 
 	clients := object[*networkingv1.NetworkPolicy](t, objects, "NetworkPolicy acme").Spec.Ingress[1].From
-	if len(clients) != 2 || !selects(clients[1].PodSelector.MatchLabels, pod) {
-		t.Errorf("the nodes admit %+v, want the configured client and the exporter", clients)
+	if len(clients) != 3 || !selects(clients[1].PodSelector.MatchLabels, pod) {
+		t.Errorf("the nodes admit %+v, want the configured client, the exporter and the tasks", clients)
 	}
 
 	monitor := object[*monitoringv1.ServiceMonitor](t, objects, "ServiceMonitor acme-lake").Spec

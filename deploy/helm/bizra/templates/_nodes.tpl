@@ -1,6 +1,6 @@
-{{- /* The StatefulSet of voters or members. It takes the root with name, part and nodes added. */}}
+{{- /* The StatefulSet of voters or members. It takes the root with name and part added. */}}
 {{- define "bizra.nodes" -}}
-{{- $files := list "federation.json" "invitation" "node.json" "node.key" "region-cosign.key" "region-log.key" }}
+{{- $votes := eq .part "voter" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,8 +8,11 @@ metadata:
   labels: {{- include "bizra.part" . | nindent 4 }}
 spec:
   serviceName: {{ .Release.Name }}-nodes
-  {{- if eq .part "voter" }}
-  replicas: {{ len .nodes }}
+  {{- if $votes }}
+  replicas: {{ if .Values.maintenance }}0{{ else }}{{ .Values.voters }}{{ end }}
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  {{- else if le (int .Values.members.max) (int .Values.members.count) }}
+  replicas: {{ .Values.members.count }}
   {{- end }}
   podManagementPolicy: Parallel # a region starts when all of its voters run; updates still go from pod to pod
   selector:
@@ -18,18 +21,12 @@ spec:
     metadata:
       labels: {{- include "bizra.part" . | nindent 8 }}
       annotations:
+        kubectl.kubernetes.io/default-container: bizra
         checksum/config: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they could look like options of the node
       terminationGracePeriodSeconds: 60 # a leader hands over before it stops
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch # otherwise each start would make the keys readable for the group
-        seccompProfile: {type: RuntimeDefault}
+      {{- include "bizra.pod" . | nindent 6 }}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -43,29 +40,51 @@ spec:
                 topologyKey: topology.kubernetes.io/zone
                 labelSelector:
                   matchLabels: {{- include "bizra.part" . | nindent 20 }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
+      {{- if $votes }}
+      serviceAccountName: {{ .Release.Name }}-voter
+      initContainers:
+        - name: prepare # ends at once if the volume has data
+          {{- include "bizra.container" . | nindent 10 }}
+          args:
+            - kubernetes
+            - prepare
+            - {{ .Release.Name }}
+            - $(POD_NAME)
+            {{- if .Values.joinSecret }}
+            - {{ include "bizra.region" . }} # without the invitation, this name founds nothing
+            {{- else }}
+            - {{ .Values.federation | default .Release.Name }}/{{ .Values.region }}
+            {{- end }}
+            {{- include "bizra.announce" . | nindent 12 }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with .Values.joinSecret }}
+            - name: BIZRA_INVITATION
+              valueFrom: {secretKeyRef: {name: {{ . }}, key: invitation, optional: true}}
+            {{- end }}
+          volumeMounts:
+            - {name: home, mountPath: /var/lib/bizra}
+            - {name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
       {{- end }}
       containers:
         - name: bizra
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "bizra.container" . | nindent 10 }}
+          lifecycle:
+            preStop: {sleep: {seconds: 5}} # the node serves until no Service leads to it
           args:
             - node
             - --config=/etc/bizra/node.yaml
             - --data-dir=/var/lib/bizra
-            - --data-dir-from=/etc/bizra/home
-            - --announce=/dns4/$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.cluster.local/tcp/4420
-            - --announce=/dns4/$(POD_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.cluster.local/udp/4420/quic-v1
+            {{- include "bizra.announce" . | nindent 12 }}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: BIZRA_NODE, value: "unix:///var/lib/bizra/api.sock"} # for kubectl exec
+            {{- if not $votes }}
+            - name: BIZRA_INVITATION
+              valueFrom: {secretKeyRef: {name: {{ .Release.Name }}-invitations, key: members}}
+            {{- end }}
             {{- if .Values.accessSecret }}
             - {name: SSL_CERT_FILE, value: /etc/bizra/access/ca.crt} # may be missing; the image's authorities count too
             {{- end }}
@@ -83,19 +102,13 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
           readinessProbe:
-            httpGet: {path: /readyz, port: http, scheme: {{ include "bizra.scheme" . }}}
+            httpGet: {path: "/readyz{{ if $votes }}?as=voter{{ end }}", port: http, scheme: {{ include "bizra.scheme" . }}}
             periodSeconds: 5
             timeoutSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: home, mountPath: /var/lib/bizra}
             - {name: config, mountPath: /etc/bizra/node.yaml, subPath: node.yaml}
-            - {name: keys, mountPath: /etc/bizra/home, subPathExpr: $(POD_NAME), readOnly: true} # a pod sees only its own keys
-            {{- if .Values.tlsSecret }}
+            {{- if include "bizra.tls" . }}
             - {name: tls, mountPath: /etc/bizra/tls, readOnly: true}
             {{- end }}
             {{- if .Values.accessSecret }}
@@ -104,22 +117,17 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ .Release.Name }}}
-        - name: keys
+        {{- if $votes }}
+        - name: account # the node itself does not get it
           projected:
-            defaultMode: 0440
             sources:
-              {{- range $i, $node := .nodes }}
-              - secret:
-                  name: bizra-{{ $node }}
-                  optional: true # one node may be missing; members have no keys of the region
-                  items:
-                    {{- range $file := and $.Values.bootstrap (eq $.part "voter") | ternary (append $files "bootstrap") $files }}
-                    - {key: {{ $file }}, path: {{ $.name }}-{{ $i }}/{{ $file }}}
-                    {{- end }}
-              {{- end }}
-        {{- if .Values.tlsSecret }}
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt}
+              - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+        {{- end }}
+        {{- if include "bizra.tls" . }}
         - name: tls
-          secret: {secretName: {{ .Values.tlsSecret }}, defaultMode: 0440}
+          secret: {secretName: {{ include "bizra.tls" . }}, defaultMode: 0440}
         {{- end }}
         {{- if .Values.accessSecret }}
         - name: access

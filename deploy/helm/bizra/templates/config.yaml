@@ -1,11 +1,8 @@
-{{- if not (or .Values.tlsSecret .Values.encryptedNetwork .Values.insecureHTTP) }}
-{{- fail "tokens would cross the cluster in plain text: set tlsSecret (see docs/guides/kubernetes.md), or encryptedNetwork=true if the cluster encrypts its traffic" }}
-{{- end }}
 {{- if and (index .Values.settings "oidc-issuer") (not (index .Values.settings "oidc-cookie-secret")) }}
 {{- fail "a login would work at one pod only: put a file oidc-cookie-secret into accessSecret, and set settings.oidc-cookie-secret=/etc/bizra/access/oidc-cookie-secret (see docs/guides/access.md)" }}
 {{- end }}
 {{- $settings := dict "http" "0.0.0.0:8420" }}
-{{- if .Values.tlsSecret }}
+{{- if include "bizra.tls" . }}
 {{- $_ := set $settings "tls-cert" "/etc/bizra/tls/tls.crt" }}
 {{- $_ := set $settings "tls-key" "/etc/bizra/tls/tls.key" }}
 {{- else }}

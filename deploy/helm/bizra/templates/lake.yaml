@@ -1,8 +1,5 @@
 {{- if .Values.lake.enabled }}
 {{- $lake := .Values.lake }}
-{{- if not (or $lake.tokenSecret (index .Values.settings "open-http")) }}
-{{- fail "the lake could not read the entries: set lake.tokenSecret to a token with the role reader (see docs/guides/kubernetes.md)" }}
-{{- end }}
 {{- if and $lake.location (not (regexMatch "^(s3|https?)://" $lake.location)) }}
 {{- fail "lake.location must begin with s3://, https:// or http://; leave it empty for a volume" }}
 {{- end }}
@@ -21,21 +18,9 @@ spec:
       labels: {{- include "bizra.lake" . | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "bizra.pod" . | nindent 6 }}
       {{- with $lake.serviceAccountName }}
       serviceAccountName: {{ . }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
-      {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" }}
-      {{- with index $.Values $key }}
-      {{ $key }}: {{- toYaml . | nindent 8 }}
-      {{- end }}
       {{- end }}
       containers:
         - name: lake
@@ -51,14 +36,7 @@ spec:
             {{- range $key, $value := $lake.options }}
             - {{ printf "--option=%s=%v" $key $value | quote }}
             {{- end }}
-          env:
-            {{- with $lake.tokenSecret }}
-            - name: BIZRA_TOKEN
-              valueFrom: {secretKeyRef: {name: {{ .name }}, key: {{ .key }}}}
-            {{- end }}
-            {{- if .Values.tlsSecret }}
-            - {name: SSL_CERT_FILE, value: /etc/bizra/ca.crt}
-            {{- end }}
+          env: {{- include "bizra.credentials" (list . "reader") | nindent 12 }}
           {{- with $lake.envSecret }}
           envFrom: [{secretRef: {name: {{ . }}}}]
           {{- end }}
@@ -79,13 +57,7 @@ spec:
           {{- else }}
           persistentVolumeClaim: {claimName: {{ .Release.Name }}-lake}
           {{- end }}
-        - name: trust # only the public files of these secrets
-          projected:
-            sources:
-              - secret: {name: bizra-{{ first .Values.nodes }}, items: [{key: federation.json, path: federation.json}]}
-              {{- with .Values.tlsSecret }}
-              - secret: {name: {{ . }}, items: [{key: ca.crt, path: ca.crt}]}
-              {{- end }}
+        {{- include "bizra.trust" . | nindent 8 }}
 ---
 apiVersion: v1
 kind: Service

@@ -42,6 +42,8 @@ spec:
         - podSelector:
             matchLabels: {{- include "bizra.lake" . | nindent 14 }}
         {{- end }}
+        - podSelector:
+            matchLabels: {{- include "bizra.task" . | nindent 14 }}
 {{- end }}
 {{- if .Values.serviceMonitor.enabled }}
 ---
@@ -59,15 +61,13 @@ spec:
       bizra/service: http
   endpoints:
     - port: http
-      relabelings: # the alert rules need both; nodes are named REGION-NUMBER
+      relabelings: # the alert rules need both
         - {targetLabel: job, replacement: bizra}
         - {targetLabel: region, replacement: {{ include "bizra.region" . }}}
-      {{- with .Values.serviceMonitor.tokenSecret }}
-      authorization: {credentials: {name: {{ .name }}, key: {{ .key }}}}
-      {{- end }}
-      {{- if .Values.tlsSecret }}
+      authorization: {credentials: {name: {{ .Release.Name }}-region, key: agent-token}}
+      {{- if include "bizra.tls" . }}
       scheme: https
-      tlsConfig: {ca: {secret: {name: {{ .Values.tlsSecret }}, key: ca.crt}}, serverName: {{ .Release.Name }}}
+      tlsConfig: {ca: {secret: {name: {{ include "bizra.tls" . }}, key: ca.crt}}, serverName: {{ .Release.Name }}}
       {{- end }}
 {{- end }}
 {{- if .Values.prometheusRule.enabled }}

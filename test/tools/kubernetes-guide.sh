@@ -1,0 +1,100 @@
+#!/usr/bin/env bash
+# Runs every block of docs/guides/kubernetes.md in its order, and checks the page's promises between the sections.
+# usage: KUBECONFIG=FILE test/tools/kubernetes-guide.sh     needs bizra, kubectl, helm, jq and curl
+# The cluster must be for tests. It needs the chart's two images, with the tags latest and 0.2.0.
+# SKIP is a regular expression for headings to leave out. Requests are counted only if this machine reaches Services.
+set -euo pipefail
+repo=$(realpath "$(dirname "$0")/../..")
+cd "$(mktemp -d)"
+ln -s "$repo/deploy" deploy
+kubectl --kubeconfig "${KUBECONFIG:?name a cluster for tests}" config view --flatten >kubeconfig
+chmod 600 kubeconfig
+export KUBECONFIG=$PWD/kubeconfig BIZRA_HOME=$PWD/home
+trap 'touch stop; kill "${forward-}" 2>/dev/null || true' EXIT
+
+fail() { echo "FAIL: $*" >&2 && exit 1; }
+secret() { kubectl get secret "$1" -o json | jq -r --arg key "$2" '.data[$key] | @base64d'; }
+identities() { kubectl get pod "$@" -o jsonpath='{.items[*].metadata.uid} {..restartCount}'; }
+request() { curl -sS --fail-with-body -m 10 --cacert ca.crt -H "Authorization: Bearer $token" "$@"; }
+
+# Sends proofs through the Service, each on a new connection and without a retry.
+send_proofs() {
+	for ((round = 0; ; round++)); do
+		seq -f "{\"action\":\"session.open\",\"data\":{\"region\":\"eu\",\"session\":\"load-$round-%g\"}}" 20 |
+			bizra submit --sign-only --key load.key --agent-id load --federation acme-keys/federation.json --context none - >proofs
+		while read -r proof; do
+			[ ! -f stop ] || return 0
+			if answer=$(request --json "$proof" https://acme.agents:8420/v1/proofs 2>&1); then echo ok; else echo "failed: $answer"; fi
+			sleep 0.2
+		done <proofs
+	done
+}
+
+lose_volumes() {
+	kubectl delete pvc "${@/#/home-}" --wait=false
+	kubectl delete pod "$@"
+}
+
+before() {
+	case $1 in
+	"Start a region")
+		kubectl create namespace agents # fails if somebody uses it
+		kubectl label namespace agents pod-security.kubernetes.io/enforce=restricted
+		;;
+	Upgrade)
+		[ -n "$inside" ] || return 0
+		bizra keygen --out load.key
+		bizra agent register --owner load --agent load=load.key
+		send_proofs >requests &
+		load=$!
+		;;
+	"Make the volumes larger" | "Replace a voter") others=$(identities acme-0 acme-2) ;;
+	"Recover a region")
+		lose_volumes acme-1 acme-2
+		kubectl wait --for condition=Ready=false pod/acme-0 --timeout 2m
+		[ -z "$inside" ] || request 'https://acme-nodes.agents:8420/v1/sessions/first?consistency=stale'
+		lose_volumes acme-0
+		helm upgrade acme deploy/helm/bizra --reuse-values --set members.cpu=71 # runs the setup again
+		kubectl wait --for condition=Complete job -l app.kubernetes.io/component=setup --timeout 2m
+		timeout 120 sh -c 'until kubectl logs acme-0 -c prepare | grep "no data and no invitation"; do sleep 1; done'
+		! kubectl get secret acme-operator || fail "lost volumes have led to a second founding"
+		;;
+	esac
+}
+
+after() {
+	case $1 in
+	"Start a region")
+		secret acme-tls ca.crt >ca.crt
+		token=$(secret acme-region agent-token)
+		inside=$(getent hosts acme.agents) || echo "NOT CHECKED: requests through Services, which this machine does not reach"
+		;;
+	Upgrade)
+		[ -n "$inside" ] || return 0
+		touch stop
+		wait "$load"
+		echo "rolling restart: $(grep -c ^ok requests) proofs accepted, $(grep -c ^failed requests) failed"
+		if grep -v ^ok requests || [ ! -s requests ]; then fail "the rolling restart has failed requests"; fi
+		;;
+	"Make the volumes larger" | "Replace a voter")
+		[ "$(identities acme-0 acme-2)" = "$others" ] || fail "\"$1\" has restarted a healthy voter"
+		;;
+	"Recover a region")
+		bizra session show first
+		kubectl rollout status statefulset/acme-members --timeout 5m
+		eval "$(blocks "Back up")"
+		;;
+	esac
+}
+
+guide=$repo/docs/guides/kubernetes.md
+blocks() { awk -v heading="## $1" '/^## / {here = $0 == heading} /^```/ {code = !code; next} here && code' "$guide"; }
+
+mapfile -t headings < <(sed -n 's/^## //p' "$guide" | grep -Ev "${SKIP:-^$}")
+for heading in "${headings[@]}"; do
+	echo "=== $heading (${SECONDS}s)"
+	before "$heading"
+	eval "$(blocks "$heading")"
+	after "$heading"
+done
+echo PASS
