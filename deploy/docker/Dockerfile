@@ -7,7 +7,7 @@ COPY dist-files/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # The only folder that a node writes to. The root file system can be read-only. A new volume takes its owner from here.
 COPY --chown=65532:65532 deploy/docker/home /var/lib/bizra
 VOLUME /var/lib/bizra
-ENV BIZRA_NODE_DATA_DIR=/var/lib/bizra TMPDIR=/var/lib/bizra PATH=/usr/bin
+ENV BIZRA_NODE_DATA_DIR=/var/lib/bizra HOME=/var/lib/bizra TMPDIR=/var/lib/bizra PATH=/usr/bin
 USER 65532:65532
 EXPOSE 4420/tcp 4420/udp 8420/tcp
 # The check uses the node's private socket, so it needs neither a token nor a certificate.

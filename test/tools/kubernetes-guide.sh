@@ -3,6 +3,7 @@
 # usage: KUBECONFIG=FILE test/tools/kubernetes-guide.sh     needs bizra, kubectl, helm, jq and curl
 # The cluster must be for tests. It needs the chart's two images, with the tags latest and 0.2.0.
 # SKIP is a regular expression for headings to leave out. Requests are counted only if this machine reaches Services.
+# BEFORE_UPGRADE is a command for this cluster, such as one that freezes its DNS answers for 30 seconds.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 cd "$(mktemp -d)"
@@ -10,7 +11,8 @@ ln -s "$repo/deploy" deploy
 kubectl --kubeconfig "${KUBECONFIG:?name a cluster for tests}" config view --flatten >kubeconfig
 chmod 600 kubeconfig
 export KUBECONFIG=$PWD/kubeconfig BIZRA_HOME=$PWD/home
-trap 'touch stop; kill "${forward-}" 2>/dev/null || true' EXIT
+set -m # each background job gets a process group, so that its children end with it
+trap 'for job in $(jobs -p); do kill -- "-$job" || true; done' EXIT
 
 fail() { echo "FAIL: $*" >&2 && exit 1; }
 secret() { kubectl get secret "$1" -o json | jq -r --arg key "$2" '.data[$key] | @base64d'; }
@@ -47,6 +49,7 @@ before() {
 		bizra agent register --owner load --agent load=load.key
 		send_proofs >requests &
 		load=$!
+		eval "${BEFORE_UPGRADE-}"
 		;;
 	"Make the volumes larger" | "Replace a voter") others=$(identities acme-0 acme-2) ;;
 	"Recover a region")
