@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/doctor"
 	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -42,11 +43,11 @@ func newDoctorCommand() *cobra.Command {
 that does nothing. If bizra's hook denies that command, the CLI is guarded there. This needs no model and no network,
 because a server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads
 its settings instead, which proves less. It also reads whether the CLI's own sandbox is on. If not, a hint says how to
-switch it on.
+switch it on. Last, it checks that this machine's records reach their region.
 
 With --config or --data-dir, doctor checks a node on this machine: its configuration, disk, ports and certificate. If
-the node is running, it also checks clocks, versions, and whether the voters reach each other. With a login or --node,
-it checks a node elsewhere.
+the node is running, it also tries a read that needs a majority, and names voters that are down, out of reach, behind
+or slow, or whose clock is wrong. With a login or --node, it checks a node elsewhere.
 
 The exit code is 1 if something does not work, and 0 if there are only warnings and hints.`,
 		Example: `  bizra doctor
@@ -78,7 +79,20 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	if err != nil {
 		return err
 	}
+
+	// Only this machine knows of records that have not left it, so a login does not replace this check.
+	if dir, err := userdir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
+		findings = append(findings, checkDelivery(cmd, dir))
+	}
 	return report(cmd, findings)
+}
+
+func checkDelivery(cmd *cobra.Command, dir userdir.Dir) finding {
+	status, err := install.ReadStatus(cmd.Context(), installFor(cmd, dir, mustAsk))
+	if err != nil {
+		return finding{Where: string(dir), Check: "records", State: stateWarning, Text: "not checked: " + err.Error()}
+	}
+	return status.Delivery(time.Now())
 }
 
 // report prints the findings. It returns an error if there are faults.

@@ -1,12 +1,11 @@
 // Package doctor finds out what is wrong with a node, and says what to do about it.
 //
-// [Local] checks a node of this machine: its home, disk, certificate and ports. [Running] asks any node about its
-// region, the clocks, the versions and the connections between the voters. The package repairs nothing, and writes only
-// a temporary file to time the disk.
+// [Local] checks a node of this machine: its home, disk, certificate and ports. [Running] tests whether any node
+// gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The package repairs
+// nothing, and writes only a temporary file to time the disk.
 package doctor
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -25,7 +24,6 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -75,7 +73,8 @@ func Local(ctx context.Context, where string, given *daemon.Options, token strin
 	return c.findings, err
 }
 
-// Running checks a running node and its region. where names the node in the findings.
+// Running checks a running node and its region. where names the node in the findings. The client must not be one for
+// stale reads.
 func Running(ctx context.Context, where string, to *client.Client) []Finding {
 	c := &checker{where: where}
 	c.running(ctx, to)
@@ -142,7 +141,7 @@ func ownNode(cfg *node.Config, leaf *x509.Certificate, token string) (*client.Cl
 		address = "http://" + net.JoinHostPort(host, port)
 	}
 
-	to := client.Config{URLs: []string{address}, RetriesMax: -1, Stale: true, Token: token}
+	to := client.Config{URLs: []string{address}, RetriesMax: -1, Token: token}
 	if leaf != nil {
 		to.URLs[0] = "https" + strings.TrimPrefix(address, "http")
 		trusted := x509.NewCertPool()
@@ -286,160 +285,4 @@ func (c *checker) certificate(cfg *tls.Config) *x509.Certificate {
 	}
 
 	return leaf
-}
-
-// running checks a running node and its region.
-func (c *checker) running(ctx context.Context, to *client.Client) {
-	status, err := to.Status(ctx)
-	if err != nil {
-		c.add("node", Fault, err.Error(), adviceForNode(err))
-		return
-	}
-
-	problems := page.Problems(status)
-	for _, p := range problems {
-		c.add("region", problemState(p), p.Title+". "+p.Text, p.Do)
-	}
-
-	if len(problems) == 0 || problems[0].CanWait() { // the most urgent is first
-		c.voters(status)
-	}
-
-	c.clocks(status)
-	if peers, err := to.Peers(ctx); err != nil {
-		c.add("versions", Fault, err.Error(), "")
-	} else {
-		c.versions(status, peers)
-	}
-
-	reach, err := to.Reachability(ctx)
-	if err != nil {
-		c.add("connections", Fault, err.Error(), "")
-		return
-	}
-
-	for _, v := range reach.Voters {
-		c.connection(status, &v)
-	}
-}
-
-// adviceForNode says what to do about a node that does not return its status.
-func adviceForNode(err error) string {
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		return "Replace the file in its option tls-cert; the node uses the new one at once. " +
-			"If the certificate's dates are right, correct the clock of this machine."
-	}
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return "The node runs, but this machine does not accept its certificate. " +
-			"Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
-	}
-	if p, ok := errors.AsType[*client.Problem](err); ok && p.Temporary() {
-		return "The node runs, but cannot answer now. Check again soon, or see its log."
-	} else if ok {
-		return "If it asks for a token, set BIZRA_TOKEN."
-	}
-
-	return "Start it, or name its address with --node."
-}
-
-// voters warns if the region stops when one voter is down.
-func (c *checker) voters(s *client.Status) {
-	n := 0
-	for _, v := range s.Voters {
-		if v.Suffrage == client.RoleVoter {
-			n++
-		}
-	}
-
-	if n > 2 {
-		c.add("region", OK, fmt.Sprintf("%s is ready; voters: %d", s.Region, n), "")
-		return
-	}
-
-	// For a server, [page.Problems] has this warning already.
-	if !p2p.OnLoopback(s.Addresses) {
-		return
-	}
-
-	which := "its only voter"
-	if n == 2 {
-		which = "one of its 2 voters"
-	}
-	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
-		"Add voters until it has three: `bizra invite voter`.")
-}
-
-func problemState(p page.Problem) string {
-	if p.Urgent() {
-		return Fault
-	}
-	return Warning
-}
-
-// clocks reports the largest difference between two clocks. If it is above a second, the region's problems include it
-// too.
-func (c *checker) clocks(s *client.Status) {
-	var most client.VoterStatus
-	asked := 0
-	for _, v := range s.Voters {
-		if s.Role != client.RoleVoter || v.NodeKey == s.NodeKey || v.Silent { // only voters compare their clocks
-			continue
-		}
-		asked++
-		if abs(v.ClockMillis) >= abs(most.ClockMillis) {
-			most = v
-		}
-	}
-
-	if asked > 0 {
-		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", abs(most.ClockMillis), s.Node, most.Name),
-			"")
-	}
-}
-
-func abs(n int64) int64 { return max(n, -n) }
-
-// versions compares the program versions in the region.
-func (c *checker) versions(s *client.Status, peers *client.Peers) {
-	nodes := map[string][]string{s.Program: {s.Node}}
-	for _, p := range peers.Peers {
-		if p.Region == s.Region && p.Version != "" && p.PeerID != s.PeerID {
-			nodes[p.Version] = append(nodes[p.Version], cmp.Or(p.Name, p.PeerID))
-		}
-	}
-
-	if len(nodes) == 1 {
-		c.add("versions", OK, "all nodes run "+s.Program, "")
-		return
-	}
-
-	var parts []string
-	for version, names := range nodes {
-		parts = append(parts, strings.Join(names, ", ")+": "+version)
-	}
-
-	slices.Sort(parts)
-	c.add("versions", Warning, strings.Join(parts, "; "),
-		"Install the same version on all nodes. New rules come into force only after that.")
-}
-
-func (c *checker) connection(s *client.Status, v *client.VoterReach) {
-	self := s.Node
-	do := "Start the node if it is down. Otherwise open the port between them, or give it --announce with an " +
-		"address that works."
-	if strings.Contains(v.To.Fault, p2p.ErrCallRefused.Error()) {
-		do = "The port is open, but that node refuses this one: `bizra status` says why."
-	}
-
-	switch {
-	case v.To.Fault != "":
-		c.add("connections", Fault, fmt.Sprintf("%s cannot connect to %s: %s", self, v.Name, v.To.Fault), do)
-	case v.From.Fault != "":
-		c.add("connections", Fault, fmt.Sprintf("%s cannot connect to %s: %s", v.Name, self, v.From.Fault), do)
-	default:
-		c.add("connections", OK,
-			fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
-				self, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID),
-			"")
-	}
 }

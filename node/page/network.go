@@ -258,7 +258,7 @@ func gone(p *client.Peer) bool { return p.State == "suspect" || p.State == "left
 func (r *nodeRow) setSkew(ahead int64) {
 	off := (time.Duration(ahead) * time.Millisecond).Abs()
 	r.Skew = cmp.Or(millis(float64(off.Milliseconds())), "0 ms")
-	r.Skewed = off > clockOffMax
+	r.Skewed = off > ClockOffMax
 	if ahead != 0 {
 		r.Skew = map[bool]string{true: "+", false: "−"}[ahead > 0] + r.Skew
 	}

@@ -18,6 +18,12 @@ const (
 	thisWeek = "This week"
 )
 
+// ClockOffMax is how far clocks may differ. A leader whose clock is 2 s off gives up leadership.
+const ClockOffMax = time.Second
+
+// AskDoctor ends the advice for a problem whose cause the status does not show.
+const AskDoctor = " `bizra doctor` says whether the network is the cause."
+
 // Problem is something that needs a person: what is wrong, its consequences, and what to do.
 type Problem struct{ When, Title, Text, Do string }
 
@@ -31,7 +37,6 @@ func (p Problem) Urgent() bool { return p.When == now }
 func (p Problem) CanWait() bool { return p.When == thisWeek }
 
 const (
-	clockOffMax   = time.Second // a leader whose clock is 2 s off gives up leadership
 	behindMax     = time.Minute // above this, a region's record counts as behind
 	votersAdvised = 3           // the fewest of which one may fail
 	diskLowTimes  = 4           // warn if less than this multiple of the minimum free space is left
@@ -85,13 +90,22 @@ func reasonOf(err error) string {
 // ownProblems returns problems of the whole region and of the node that answers.
 func (s *regionView) ownProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
-	if s.Role == client.RoleVoter && s.Raft.Leader == "" {
+	leaderless := s.Role == client.RoleVoter && s.Raft.Leader == ""
+	reason := format.Capital(strings.TrimSuffix(s.Reason, ".")) + "."
+	switch {
+	case leaderless && s.majorityAnswers():
+		add(now, s.Node+" hears no leader", "Most voters run, so the region may work without it. "+reason,
+			"Wait for an election. If this lasts, check its link to the leader."+AskDoctor)
+	case leaderless:
 		add(now, "No voter leads region "+s.Region,
-			"The region records nothing until most of its voters answer. Agents are still guarded, "+
-				"and their records wait.",
-			"Start the voters that are down.")
-	} else if !s.Ready {
-		add(now, s.Node+" is not ready", format.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
+			"So it seems to "+s.Node+". The region records nothing unless most of its voters reach each other. "+
+				"Agents are still guarded, and their records wait.",
+			"Start the voters that are down."+AskDoctor)
+	case strings.HasPrefix(s.Reason, "the region refuses this member"):
+		add(now, s.Node+" has no access", reason,
+			"Stop it. If it should go on, run `bizra invite member`, and start a new node with that line.")
+	case !s.Ready:
+		add(now, s.Node+" is not ready", reason, "Wait a moment. If this lasts, see its log."+AskDoctor)
 	}
 
 	if d := s.Disk; d != nil {
@@ -124,6 +138,22 @@ func (s *regionView) ownProblems() (list []Problem) {
 			"Install the version that the others have.")
 	}
 	return list
+}
+
+// majorityAnswers reports whether this voter and those that answer it could elect a leader.
+func (s *regionView) majorityAnswers() bool {
+	var voters, others int
+	for _, v := range s.Voters {
+		if v.Suffrage != client.RoleVoter {
+			continue
+		}
+
+		voters++
+		if v.NodeKey != s.NodeKey && v.Term > 0 && !v.Silent {
+			others++
+		}
+	}
+	return others > 0 && others+1 > voters/2
 }
 
 // upkeepProblems returns problems of the node's configuration, and what expires soon.
@@ -229,14 +259,12 @@ func (s *regionView) voterProblems() (list []Problem) {
 
 	names := strings.Join(silent, " and ")
 	p := Problem{
-		today, names + plural(len(silent), " does", " do") + " not answer",
+		s.urgencyOfLoss(), names + plural(len(silent), " does", " do") + " not answer",
 		fmt.Sprintf("Region %s continues with %d of %d voters.", s.Region, voters-len(silent), voters),
-		"Start " + names + " again, or replace " + plural(len(silent), "it", "them") + ".",
+		"Start " + names + " again, or replace " + plural(len(silent), "it", "them") + "." + AskDoctor,
 	}
 
-	// The region needs a majority, so it can lose fewer than half of its voters.
-	if spare := (voters-1)/2 - len(silent); spare < 1 {
-		p.When = now
+	if p.Urgent() {
 		p.Text += " If one more stops, it records nothing."
 	}
 	return append(list, p)
@@ -256,7 +284,7 @@ func (s *regionView) clockProblems() (list []Problem) {
 	const synchronize = "Synchronize the nodes’ clocks, for example with chrony."
 
 	// All other clocks look wrong to a node whose own is.
-	if off := time.Duration(s.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
+	if off := time.Duration(s.ClockMillis) * time.Millisecond; off.Abs() > ClockOffMax {
 		return append(list, Problem{
 			today, "The clock of " + s.Node + " is wrong",
 			"It is " + offset(off) + " compared with the voters that it reaches.", synchronize,
@@ -264,7 +292,7 @@ func (s *regionView) clockProblems() (list []Problem) {
 	}
 
 	for _, v := range s.Voters {
-		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > clockOffMax {
+		if off := time.Duration(v.ClockMillis) * time.Millisecond; off.Abs() > ClockOffMax {
 			list = append(list, Problem{
 				today, "The clock of " + v.Name + " is wrong",
 				"It is " + offset(off) + " compared with that of " + s.Node + ". Records carry the leader’s time.",
@@ -273,6 +301,27 @@ func (s *regionView) clockProblems() (list []Problem) {
 		}
 	}
 	return list
+}
+
+// urgencyOfLoss returns now if the region would stop without one of the voters that keep up.
+func (s *regionView) urgencyOfLoss() string {
+	var voters, lost int
+	for _, v := range s.Voters {
+		if v.Suffrage != client.RoleVoter {
+			continue
+		}
+
+		voters++
+		if v.Silent {
+			lost++
+		}
+	}
+
+	// The region needs a majority, so it can lose fewer than half of its voters.
+	if lost > 0 && lost >= (voters-1)/2 {
+		return now
+	}
+	return today
 }
 
 func offset(d time.Duration) string {
@@ -308,31 +357,41 @@ func (s *regionView) federationProblems() (list []Problem) {
 		return list
 	}
 
-	for _, r := range s.Regions {
-		behind := time.Duration(r.LagMillis) * time.Millisecond
+	for _, other := range s.Regions {
+		isOld := max(other.AgeMillis, other.LagMillis) > behindMax.Milliseconds()
 		switch {
-		case r.Evidence:
-			add(now, "Region "+r.Region+" signed two versions of its record that contradict each other",
+		case other.Evidence:
+			add(now, "Region "+other.Region+" signed two versions of its record that contradict each other",
 				"The other regions no longer attest its records. Earlier certificates stay valid.",
 				"Send its agents to another region, and ask its operators whether somebody restored a backup or "+
 					"has their key.")
-		case r.Diverged != "":
-			add(now, "The record of region "+r.Region+" breaks the rules",
+		case other.Diverged != "":
+			add(now, "The record of region "+other.Region+" breaks the rules",
 				"This region repeated one of its decisions with another result, and no longer attests its records.",
 				"Ask its operators which version of bizra they run.")
-		case r.Refuses != "":
-			add(now, "Region "+r.Region+" refuses to attest region "+s.Region,
-				format.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
-		case r.Blamed != "":
-			add(today, "Most nodes of region "+r.Region+" send a record that cannot be repeated",
+		case other.Refuses != "":
+			add(now, "Region "+other.Region+" refuses to attest region "+s.Region,
+				format.Capital(strings.TrimSuffix(other.Refuses, "."))+".", "Ask its operators.")
+		case other.Blamed != "":
+			add(today, "Most nodes of region "+other.Region+" send a record that cannot be repeated",
 				"This region does not attest it until this ends.", "Ask its operators.")
-		case r.Silent:
-			add(today, "Region "+r.Region+" does not answer",
+		case other.Silent:
+			add(today, "Region "+other.Region+" does not answer",
 				"Until it answers, it attests no calls of this region, and this region attests none of its calls.",
 				"Ask its operators, or check the network.")
-		case behind > behindMax:
-			add(today, "Region "+r.Region+" is "+format.Duration(behind)+" behind",
-				"Its newest calls are not attested here yet.", "If this grows, ask its operators.")
+		case other.EarlyUntil != "":
+			add(today, "The clock of region "+other.Region+" is ahead of that of "+s.Node,
+				"Its next entry is not attested here before "+other.EarlyUntil+".",
+				"Check the clock of "+s.Node+". If it is right, tell the operators of that region.")
+		case other.Reason != "" && isOld:
+			add(today, s.Node+" does not follow region "+other.Region,
+				"Its newest calls are not attested here: "+strings.TrimSuffix(other.Reason, ".")+".",
+				"If this lasts, see the log of "+s.Node+".")
+		case other.LagEntries > 0 && isOld:
+			lacks := format.Count(other.LagEntries, "entry", "entries")
+			add(today, "The mirror of region "+other.Region+" is "+lacks+" behind",
+				"Its newest calls are not attested here yet.",
+				"If the number does not shrink, check the link to that region, and the load and disk of "+s.Node+".")
 		}
 	}
 

@@ -152,7 +152,10 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 			func(_ *client.Status, o *client.RegionStatus) { o.Blamed = "entry 7" },
 			"Most nodes of region b send a record that cannot be repeated",
 		},
-		{func(_ *client.Status, o *client.RegionStatus) { o.LagMillis = 3_600_000 }, "Region b is 60 min behind"},
+		{func(_ *client.Status, o *client.RegionStatus) {
+			o.LagMillis = 3_600_000
+			o.LagEntries = 9
+		}, "The mirror of region b is 9 entries behind"},
 	} {
 		s := &client.Status{
 			Region: "a",

@@ -320,11 +320,11 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReach {
 		v := wire.VoterReach{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
-		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, rp.PeerManager.Peer(p).Addresses)) })
+		outbound.Go(func() { v.To = reach(ctx, p, rp.PeerManager.Peer(p).Addresses) })
 		r, err := rp.Asker.Reached(ctx, p)
 		v.From = wire.Reach(r)
 		if err != nil {
-			v.From.Fault = "it could not be asked: " + err.Error()
+			v.From.Fault = NotAsked + err.Error()
 		}
 		outbound.Wait()
 		return v
@@ -333,7 +333,23 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	return &wire.Reachability{Voters: voters}
 }
 
-func reachOf(address string, err error) wire.Reach {
+// NotAsked begins the fault of a connection that a voter has not tried, because the request to it failed.
+const NotAsked = "it could not be asked: "
+
+// reach tries a new connection to a voter.
+func reach(ctx context.Context, p peer.ID, addresses []string) wire.Reach {
+	address, err := p2p.Reach(ctx, p, addresses)
+
+	// QUIC waits at a closed port until the time is up, which hides that TCP was refused at once. Only that refusal
+	// tells a stopped node from a broken network. A refusal on loopback says nothing about another machine.
+	tcp := slices.DeleteFunc(slices.Clone(addresses), func(a string) bool {
+		misleads := p2p.OnLoopback([]string{a}) && !p2p.OnLoopback(addresses)
+		return misleads || !strings.Contains(a, "/tcp/")
+	})
+	if err != nil && len(tcp) > 0 && len(tcp) < len(addresses) {
+		address, err = p2p.Reach(ctx, p, tcp)
+	}
+
 	if err != nil {
 		return wire.Reach{Fault: err.Error()}
 	}
@@ -347,22 +363,20 @@ type vital struct {
 	ahead              time.Duration // how far its clock is ahead
 }
 
-// AddVitals adds the status of the other voters to a voter's status. A member only compares its clock with theirs.
+// AddVitals adds the status of the other voters to this node's. A member need not reach them all, so it calls none
+// silent.
 func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 	vitals := rp.askVoters(ctx)
 	votes := s.Role == wire.RoleVoter
 	ahead, _ := clockAhead(vitals, votes)
 	s.ClockMillis = ahead.Milliseconds()
-	if !votes {
-		return
-	}
 
 	for _, is := range vitals {
 		i := slices.IndexFunc(s.Voters, func(v wire.VoterStatus) bool { return v.PeerID == is.peer.String() })
 		if i >= 0 {
 			v := &s.Voters[i]
-			v.Silent = is.NodeStatus == nil
-			if !v.Silent {
+			v.Silent = votes && is.NodeStatus == nil
+			if is.NodeStatus != nil {
 				v.ClockMillis = is.ahead.Milliseconds()
 				v.Term = is.Term
 				v.Entries = is.Entries

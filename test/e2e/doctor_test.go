@@ -39,11 +39,11 @@ func TestDoctorOfARegion(t *testing.T) {
 		return code
 	}
 	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes run`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
-		`FAULT +connections +a-1 cannot connect to a-3: .*refused`, `Start the node if it is down. Otherwise open the port`)
-	if code != 1 {
-		t.Errorf("exit code %d", code)
+		`warning +connections +a-1 cannot connect to a-3: .*refused`, `Open the port of a-3`)
+	if code != 0 {
+		t.Errorf("the region works, but the exit code is %d", code)
 	}
-	expect([]string{"--node", hidden.Ready.HTTP}, `FAULT +connections +a-1 cannot connect to a-3: .*refused`)
+	expect([]string{"--node", hidden.Ready.HTTP}, `warning +connections +a-1 cannot connect to a-3: .*refused`)
 
 	expect([]string{"--data-dir", second.Home}, `ok +home +of a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
 	hidden.Stop()

@@ -1,4 +1,4 @@
-//go:build drills
+//go:build drills && linux
 
 package e2e
 
@@ -14,29 +14,40 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/test/kit/netlab"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// The drills run regions on machines with separate networks; see [Lab]. `make check-drills` runs them.
+// The drills run regions on machines with separate networks; see [netlab.Inside]. `make check-drills` runs them.
 
 const dockerNetworks = 6 // more than the addresses that a node sends to others
 
-// place puts each voter of a new region on its own host, at ip(i), and returns the hosts. Each host has Docker
-// networks.
-func place(t *testing.T, r *Region, network string, ip func(i int) string, mask string) []*Host {
+// place puts each voter of a new region on its own host, and returns the hosts. Each host has Docker networks.
+func place(t *testing.T, r *Region) (hosts []*netlab.Host) {
 	t.Helper()
-	lab := NewLab(t)
-	lab.Network(network, ip(1)+mask)
-	var hosts []*Host
+	lab := netlab.Inside(t)
+	lab.Bridge("office", lan(1)+"/24")
 	for i, v := range r.Voters {
-		h := lab.Host(fmt.Sprintf("h%d", i+1))
-		h.Connect(network, "eth0", ip(11+i)+mask)
-		h.Docker(dockerNetworks)
-		v.On(h, ip(11+i))
+		h := lab.Unplugged(v.Name)
+		h.Connect("office", "eth0", lan(11+i)+"/24")
+		addDocker(h)
+		v.On(h)
 		hosts = append(hosts, h)
 	}
 
 	return hosts
+}
+
+// addDocker creates the bridges that Docker creates: docker0 with 172.17.0.1, and one for each further network. They
+// have the same addresses on every machine.
+func addDocker(h *netlab.Host) {
+	for i := range dockerNetworks {
+		name := fmt.Sprintf("br-%d", i)
+		if i == 0 {
+			name = "docker0"
+		}
+		h.Run("ip link add name %s up type bridge; ip address add 172.%d.0.1/16 dev %s", name, 17+i, name)
+	}
 }
 
 func lan(i int) string { return fmt.Sprintf("192.168.77.%d", i) }
@@ -74,7 +85,7 @@ func newRegion(t *testing.T) *Region {
 // say which nodes it waits for.
 func TestDrillDockerHosts(t *testing.T) {
 	r := newRegion(t)
-	for _, h := range place(t, r, "lan", lan, "/24") {
+	for _, h := range place(t, r) {
 		h.Route(lan(1))
 	}
 
@@ -106,42 +117,44 @@ func TestDrillDockerHosts(t *testing.T) {
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
+	expectHealthy(r)
 }
 
 // TestDrillIPv6Only bootstraps a region on machines without IPv4.
 func TestDrillIPv6Only(t *testing.T) {
 	r := newRegion(t)
-	lab := NewLab(t)
-	lab.Network("six", "fd00:77::1/64")
+	lab := netlab.Inside(t)
+	lab.Bridge("six", "fd00:77::1/64")
 	for i, v := range r.Voters {
 		ip := fmt.Sprintf("fd00:77::%d", 11+i)
-		h := lab.Host(fmt.Sprintf("h%d", i+1))
+		h := lab.Unplugged(v.Name)
 		h.Connect("six", "eth0", ip+"/64")
-		v.On(h, "["+ip+"]")
+		v.On(h)
 	}
 
 	begin(t, r)
 	if !strings.HasPrefix(r.Voters[0].Ready.Address, "/ip6/fd00:77::") {
 		t.Errorf("it prints %s", r.Voters[0].Ready.Address)
 	}
+	expectHealthy(r)
 }
 
 // TestDrillTwoLANs bootstraps a region on two LANs. The first two voters are on both LANs, and the third only on one.
 // The second voter finds the first on one LAN, and must learn the third one's address on the other.
 func TestDrillTwoLANs(t *testing.T) {
 	r := newRegion(t)
-	lab := NewLab(t)
-	lab.Network("front", "10.1.0.1/24")
-	lab.Network("back", "192.168.77.1/24")
+	lab := netlab.Inside(t)
+	lab.Bridge("front", "10.1.0.1/24")
+	lab.Bridge("back", "192.168.77.1/24")
 	for i, v := range r.Voters {
-		h := lab.Host(fmt.Sprintf("h%d", i+1))
+		h := lab.Unplugged(v.Name)
 		if i < 2 {
 			h.Connect("front", "eth0", fmt.Sprintf("10.1.0.%d/24", 11+i))
 			h.Route("10.1.0.1")
 		}
 		h.Connect("back", "eth1", lan(11+i)+"/24")
-		h.Docker(dockerNetworks)
-		v.On(h, lan(11+i))
+		addDocker(h)
+		v.On(h)
 	}
 
 	a := r.Voters[0]
@@ -158,17 +171,18 @@ func TestDrillTwoLANs(t *testing.T) {
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
+	expectHealthy(r)
 }
 
 // TestDrillAllAddressesChange changes the address of every machine while the region is down, as a new router would.
 func TestDrillAllAddressesChange(t *testing.T) {
 	r := newRegion(t)
-	hosts := place(t, r, "lan", lan, "/24")
+	hosts := place(t, r)
 	begin(t, r)
 	stopAll(r)
 	for i, h := range hosts {
-		h.Move("eth0", lan(111+i)+"/24")
-		r.Voters[i].On(h, lan(111+i))
+		h.SetAddress("eth0", lan(111+i)+"/24")
+		r.Voters[i].On(h)
 	}
 
 	_, id, _ := strings.Cut(r.Voters[0].Ready.Address, "/p2p/")
@@ -179,6 +193,7 @@ func TestDrillAllAddressesChange(t *testing.T) {
 	for _, v := range r.Voters {
 		v.AwaitReady()
 	}
+	expectHealthy(r)
 }
 
 // recoveryMax is the longest time in which a region may accept no proofs after its leader was killed.
@@ -187,7 +202,7 @@ const recoveryMax = 2500 * time.Millisecond
 // TestDrillLeaderKilled kills the leader with SIGKILL several times, and measures how long no proof is acknowledged.
 func TestDrillLeaderKilled(t *testing.T) {
 	r := newRegion(t)
-	place(t, r, "lan", lan, "/24")
+	place(t, r)
 	begin(t, r)
 	var record workload.Record
 	agent := r.Agent("builder", &record, r.Voters...)
@@ -222,6 +237,7 @@ func TestDrillLeaderKilled(t *testing.T) {
 		t.Errorf("at most %v are allowed. On a busy machine, try again", recoveryMax)
 	}
 	checkVoters(t, r.Voters, record.Acked())
+	expectHealthy(r)
 }
 
 func urls(nodes []*Node) (urls []string) {
@@ -262,7 +278,7 @@ func TestDrillRestartWithoutDNS(t *testing.T) {
 	names := bind(t, "/etc/hosts", hosts)
 	bind(t, "/etc/resolv.conf", "nameserver "+lan(99)+"\n") // an address without a DNS server
 	r := New(t, Options{Federation: flags})
-	place(t, r, "lan", lan, "/24")
+	place(t, r)
 	restart := func() time.Duration {
 		began := time.Now()
 		for _, v := range r.Voters {
@@ -285,12 +301,13 @@ func TestDrillRestartWithoutDNS(t *testing.T) {
 	} else {
 		t.Logf("the restart took %v", took)
 	}
+	expectHealthy(r)
 }
 
 // TestDrillDemo runs the demo with its twelve voters on three machines.
 func TestDrillDemo(t *testing.T) {
 	d := newDemo(t)
-	hosts := place(t, newRegion(t), "lan", lan, "/24")
+	hosts := place(t, newRegion(t))
 	for i, v := range append(d.honest(), d.d.Voters...) {
 		ip := lan(11 + i%len(hosts))
 		v.binary = hosts[i%len(hosts)].Program(built.bizra)

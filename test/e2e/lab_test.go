@@ -1,135 +1,288 @@
-//go:build drills
+//go:build drills && linux
 
 package e2e
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/test/kit/netlab"
+	"github.com/bizra/bizra/test/kit/workload"
+	"github.com/bizra/bizra/test/kit/wrongclock"
 )
 
-// Lab creates hosts with networks of their own on one machine. A host is a network namespace, and a network is a
-// bridge. The test is connected to every network. A lab needs a user and a network namespace, which `make check-drills`
-// creates. It doesn't change the machine's own network, and leaves nothing behind.
-type Lab struct {
-	t   testing.TB
-	dir string // for programs
-}
-
-// Host is a machine of a [Lab].
-type Host struct {
-	lab  *Lab
-	name string
-}
-
-// NewLab creates a lab. It fails outside of `make check-drills`.
-func NewLab(t testing.TB) *Lab {
-	t.Helper()
-	if os.Getenv("BIZRA_LAB") == "" {
-		t.Fatal("this test changes network interfaces; run it with `make check-drills`, which creates separate namespaces")
-	}
-	return &Lab{t: t, dir: t.TempDir()}
-}
-
-func (l *Lab) ip(args ...string) {
-	l.t.Helper()
-	if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil {
-		l.t.Fatalf("ip %s: %v\n%s", strings.Join(args, " "), err, out)
-	}
-}
-
-// Network creates a network, and gives the test an address on it, such as 10.1.0.1/24.
-func (l *Lab) Network(name, address string) {
-	l.t.Helper()
-	l.ip("link", "add", name, "type", "bridge")
-	l.t.Cleanup(func() { l.ip("link", "del", name) })
-	l.ip("link", "set", name, "up")
-	l.address("", name, address)
-}
-
-// address sets an address. It skips the time in which IPv6 looks for duplicates.
-func (l *Lab) address(host, device, address string) {
-	l.t.Helper()
-	args := []string{"addr", "add", address, "dev", device}
-	if strings.Contains(address, ":") {
-		args = append(args, "nodad")
-	}
-	if host != "" {
-		args = append([]string{"-n", host}, args...)
-	}
-	l.ip(args...)
-}
-
-// Host creates a machine without a network.
-func (l *Lab) Host(name string) *Host {
-	l.t.Helper()
-	l.ip("netns", "add", name)
-	l.t.Cleanup(func() { l.ip("netns", "del", name) })
-	l.ip("-n", name, "link", "set", "lo", "up")
-	return &Host{l, name}
-}
-
-// Connect adds a network card with an address.
-func (h *Host) Connect(network, card, address string) {
-	h.lab.t.Helper()
-	plug := h.name + "-" + card
-	h.lab.ip("link", "add", plug, "type", "veth", "peer", "name", card, "netns", h.name)
-	h.lab.t.Cleanup(func() { h.lab.ip("link", "del", plug) }) // otherwise it disappears some time after the host
-	h.lab.ip("link", "set", plug, "master", network, "up")
-	h.lab.address(h.name, card, address)
-	h.lab.ip("-n", h.name, "link", "set", card, "up")
-}
-
-// Move replaces the addresses of a card.
-func (h *Host) Move(card, address string) {
-	h.lab.t.Helper()
-	h.lab.ip("-n", h.name, "addr", "flush", "dev", card)
-	h.lab.address(h.name, card, address)
-}
-
-// Route sets the machine's default route.
-func (h *Host) Route(via string) {
-	h.lab.t.Helper()
-	h.lab.ip("-n", h.name, "route", "add", "default", "via", via)
-}
-
-// Docker creates the bridges that Docker creates: docker0 with 172.17.0.1, and one for each further network. They have
-// the same addresses on every machine.
-func (h *Host) Docker(networks int) {
-	h.lab.t.Helper()
-	for i := range networks {
-		name := fmt.Sprintf("br-%d", i)
-		if i == 0 {
-			name = "docker0"
-		}
-		h.lab.ip("-n", h.name, "link", "add", name, "type", "bridge")
-		h.lab.address(h.name, name, fmt.Sprintf("172.%d.0.1/16", 17+i))
-		h.lab.ip("-n", h.name, "link", "set", name, "up")
-	}
-}
-
-// Program returns the path of a script that runs a program on this machine.
-func (h *Host) Program(program string) string {
-	h.lab.t.Helper()
-	path := filepath.Join(h.lab.dir, h.name+"-"+filepath.Base(program))
-	script := fmt.Sprintf("#!/bin/sh\nexec nsenter --net=/run/netns/%s '%s' \"$@\"\n", h.name, program)
-	if err := os.WriteFile(path, []byte(script), 0o700); err != nil { // it must be executable
-		h.lab.t.Fatal(err)
-	}
-	return path
-}
-
-// On places a node on a machine before its first start. The node listens on port 4420 of all addresses, and serves HTTP
-// on port 8420 of httpIP.
-func (n *Node) On(h *Host, httpIP string) {
+// On places a node on a host before its next start. It listens on port 4420 of all addresses, and serves HTTP on 8420.
+func (n *Node) On(h *netlab.Host) {
 	n.binary = h.Program(n.r.binary)
-	n.http = fmt.Sprintf("%s:8420", httpIP)
+	n.http = net.JoinHostPort(h.Address, "8420")
 	n.listen = "/ip4/0.0.0.0/tcp/4420"
 	n.flags = []string{
 		"--listen", "/ip4/0.0.0.0/udp/4420/quic-v1", "--listen", "/ip6/::/tcp/4420", "--listen",
 		"/ip6/::/udp/4420/quic-v1",
 	}
+}
+
+const healthy = `ok +(reads|records)`
+
+var (
+	complaint = regexp.MustCompile(`(?m)^ +(FAULT|warning) .*`)
+	// The lab has no agent CLI, a laptop is no reader, and the second region is small.
+	ofTheLab = regexp.MustCompile(`guarded by its settings|not compared with the ledger|has only 1 voter`)
+)
+
+// expectVerdict waits until the report of doctor matches a pattern, in which "…" stands for the rest of a finding and
+// its advice. Only a pattern with a fault allows faults, and that of a healthy node allows no warning either.
+// Nobody may be told to start a node that runs.
+func expectVerdict(t testing.TB, who, want string, doctor func() (stdout, stderr string, code int)) {
+	t.Helper()
+	pattern := regexp.MustCompile(strings.ReplaceAll(want, "…", `.*\n?.*`))
+	Await(t, fmt.Sprintf("wait until doctor on %s says %q", who, want), func(ctx context.Context) error {
+		out, errOut, code := doctor()
+		complaints := slices.DeleteFunc(complaint.FindAllString(out, -1), ofTheLab.MatchString)
+		rightCode := (code == 1) == strings.Contains(want, "FAULT")
+		falseAlarm := want == healthy && len(complaints) > 0
+		wrongAdvice := strings.Contains(out, "  Start ") && !strings.Contains(want, "Start ")
+		if !pattern.MatchString(out) || !rightCode || falseAlarm || wrongAdvice {
+			t.Logf("not yet on %s: %q", who, complaints)
+			return errors.Join(fmt.Errorf("exit code %d:\n%s%s", code, out, errOut), periodic.Sleep(ctx, time.Second))
+		}
+
+		if want != healthy {
+			t.Logf("doctor on %s: %s", who, out)
+		}
+		return nil
+	})
+}
+
+func (n *Node) doctor() (stdout, stderr string, code int) {
+	return n.r.Bizra("doctor", "--node", n.Ready.HTTP)
+}
+
+func expectHealthy(r *Region) {
+	r.t.Helper()
+	for _, n := range r.nodes() {
+		if n.Running() {
+			expectVerdict(r.t, n.Name, healthy, n.doctor)
+		}
+	}
+}
+
+// lab is region a with the voters a-1, a-2 and a-3, of which a-1 leads at first. A drill can also have a "member", a
+// "laptop" and a reader's "login". With "b-1", it is the regions a and b, which have one voter each and mirror each
+// other. Each part has a host of its name.
+type lab struct {
+	*netlab.Network
+
+	t       *testing.T
+	region  *Region
+	nodes   map[string]*Node
+	users   map[string]*user
+	agent   *workload.Agent
+	record  workload.Record
+	calls   int // of the laptop
+	repairs []func()
+}
+
+func newLab(t *testing.T, parts []string) *lab {
+	l := &lab{Network: netlab.Inside(t), t: t, nodes: map[string]*Node{}, users: map[string]*user{}}
+	names := []string{"a"}
+	options := Options{Name: "lab"}
+	if slices.Contains(parts, "b-1") {
+		names = append(names, "b")
+		options.Voters = 1
+	}
+
+	regions := newFederation(t, options, names...)
+	for _, r := range regions {
+		for _, v := range r.Voters {
+			l.place(v)
+		}
+	}
+	startAll(regions...)
+
+	l.region = regions[0]
+	first := l.nodes["a-1"]
+	if l.region.Leader() != first {
+		l.operate("region", "transfer-leader", "a-1")
+	}
+	l.agent = l.region.Agent("builder", &l.record, first)
+
+	if slices.Contains(parts, "member") {
+		home := filepath.Join(l.region.Dir, "member")
+		l.region.JoinHome(home, first, l.region.Operator)
+		l.place(l.region.Add(home))
+		l.start("member")
+		l.nodes["member"].AwaitReady()
+	}
+	if slices.Contains(parts, "laptop") {
+		l.addUser("laptop").must("up", "--yes", "--team", laptopLine(l.region, first, "ada"))
+		l.serves("laptop")
+	}
+	if slices.Contains(parts, "login") {
+		l.addUser("login").must("login", lineIn(l.operate("invite", "reader")))
+	}
+	return l
+}
+
+func (l *lab) place(n *Node) {
+	n.On(l.Host(n.Name))
+	l.nodes[n.Name] = n
+}
+
+func (l *lab) start(name string) { l.nodes[name].Start("--join", l.nodes["a-2"].Ready.Address) }
+
+func (l *lab) addUser(name string) *user {
+	program := l.Host(name).Program(built.bizra) // first, so that the host outlives the user's service
+	u := newUser(l.t)
+	u.program = program
+	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
+	l.users[name] = u
+	return u
+}
+
+func (l *lab) operate(args ...string) string { return operateAt(l.region, l.nodes["a-1"], args...) }
+
+// atEnd adds a step to the repair, which ends the bad day.
+func (l *lab) atEnd(repair func()) { l.repairs = append(l.repairs, repair) }
+
+func (l *lab) limit(name, rate string) { l.atEnd(l.Host(name).Limit(rate)) }
+
+// deafen loses the packets from some hosts at another.
+func (l *lab) deafen(name string, from ...string) {
+	for _, other := range from {
+		l.atEnd(l.Host(name).Drop(l.Host(other)))
+	}
+}
+
+// hide restarts a node behind NAT.
+func (l *lab) hide(name string) {
+	l.nodes[name].Stop()
+	l.Host(name).BehindNAT()
+	l.place(l.nodes[name])
+	l.start(name)
+}
+
+// fallBehind lets a node miss some proofs, and starts it behind a slow link.
+func (l *lab) fallBehind(name string, proofs int, rate string) {
+	const batch = 100
+	l.nodes[name].Stop()
+	for range proofs / batch {
+		sessions := make([]string, batch)
+		for i := range sessions {
+			sessions[i] = fmt.Sprint("s", l.record.Len()+i)
+		}
+		if _, err := l.agent.OpenAll(l.t.Context(), sessions); err != nil {
+			l.t.Fatal(err)
+		}
+	}
+
+	l.limit(name, rate)
+	l.nodes[name].Start()
+}
+
+// skew restarts nodes with their clocks ahead. correct sets the clocks right while the nodes run, as NTP does.
+func (l *lab) skew(ahead time.Duration, names ...string) (program string, correct func()) {
+	wrong := wrongclock.Copy(l.t, built.bizra, ahead)
+	for _, name := range names {
+		l.nodes[name].Stop()
+		l.nodes[name].Use(l.Host(name).Program(wrong.Path))
+	}
+	for _, name := range names {
+		l.nodes[name].Start()
+	}
+
+	return wrong.Path, func() {
+		for _, name := range names {
+			wrong.Set(l.t, l.nodes[name].Process().PID(), 0)
+		}
+	}
+}
+
+// slowDisk delays each sync of a process.
+func (l *lab) slowDisk(pid int, delay time.Duration) {
+	strace := exec.Command("strace", "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync",
+		"-e", fmt.Sprint("inject=fsync,fdatasync:delay_enter=", delay.Microseconds()), "-p", fmt.Sprint(pid))
+	if err := strace.Start(); err != nil {
+		l.t.Fatal(err)
+	}
+
+	stop := func() {
+		_ = strace.Process.Kill()
+		_ = strace.Wait()
+	}
+	l.t.Cleanup(stop)
+	l.atEnd(stop)
+
+	Await(l.t, "wait until strace has attached", func(context.Context) error {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		if strings.Contains(string(status), "TracerPid:\t0") {
+			return errors.New("it has not")
+		}
+		return err
+	})
+}
+
+// call makes a call on the laptop, which must be allowed.
+func (l *lab) call() {
+	l.calls++
+	l.users["laptop"].call(fmt.Sprint("c", l.calls), fmt.Sprint("go test ./p", l.calls))
+}
+
+// serves checks that a part does its work. A node takes a proof and reads it back, the laptop's calls are recorded,
+// and the other region attests.
+func (l *lab) serves(name string) {
+	l.t.Helper()
+	if name == "laptop" {
+		l.call()
+		l.users[name].awaitRecorded(l.nodes["a-2"].Client(), l.calls)
+		return
+	}
+
+	agent := *l.agent
+	if name != "b-1" {
+		l.nodes[name].AwaitReady()
+		agent.Client = l.nodes[name].Client()
+	}
+	session := fmt.Sprint("s", l.record.Len())
+	acked := mustAck(l.t, &agent, workload.OpenStep("a", session))
+
+	Await(l.t, "wait until "+name+" has a new proof", func(ctx context.Context) error {
+		if name != "b-1" {
+			_, err := agent.Client.Session(ctx, session)
+			return err
+		}
+
+		s, err := agent.Client.Status(ctx)
+		if err == nil && s.Attestation.Attested <= *acked.Receipt.Index {
+			err = fmt.Errorf("only %d entries are attested", s.Attestation.Attested)
+		}
+		return err
+	})
+}
+
+// work sends enough proofs for each voter to measure its disk.
+func (l *lab) work() {
+	for range 16 {
+		mustAck(l.t, l.agent, workload.OpenStep("a", fmt.Sprint("s", l.record.Len())))
+	}
+}
+
+func (l *lab) expect(name, want string) {
+	l.t.Helper()
+	if u := l.users[name]; u != nil {
+		expectVerdict(l.t, name, want, func() (string, string, int) { return u.run("doctor") })
+		return
+	}
+	expectVerdict(l.t, name, want, l.nodes[name].doctor)
 }

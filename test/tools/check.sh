@@ -118,11 +118,11 @@ upgrade) ## Upgrade a region under load from an earlier commit, and go back; UPG
 	rm -rf bin/old
 	BIZRA_OLD=$PWD/bin/bizra-old "$GO" test -count=1 -v -tags upgrade -run '^TestUpgradeUnderLoad$' ./test/e2e
 	;;
-drills) ## Run regions on networks of their own: Docker bridges, IPv6, two LANs, no DNS, killed leaders (needs ip and unshare); FLAGS=NAME for one
+drills) ## Run regions on networks of their own: slow links and disks, NAT, partitions, wrong clocks, IPv6, no DNS (needs ip, iptables and strace); FLAGS=BadDays/NAT for some
 	"$GO" test -c -tags drills -o bin/drills.test ./test/e2e
 	cd test/e2e
-	BIZRA_LAB=1 unshare --user --map-root-user --net --mount sh -c 'mount -t tmpfs none /run && ip link set lo up && exec "$@"' sh \
-		../../bin/drills.test -test.v -test.timeout "$timeout" -test.run "^TestDrill${1:-}"
+	PATH=$PATH:/usr/sbin BIZRA_LAB=1 unshare --user --map-root-user --net --uts --mount sh -c 'mount -t tmpfs none /run && ip link set lo up && exec "$@"' sh \
+		../../bin/drills.test -test.v -test.timeout 1h -test.run "^TestDrill${1:-}"
 	;;
 systemd) ## Run the service of `bizra up` under a systemd of its own (needs systemd and dbus-daemon, and in a container root)
 	"$GO" test -count=1 -tags systemd -run '^TestSystemd$' ./service/autostart

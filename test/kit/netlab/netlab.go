@@ -2,13 +2,16 @@
 // and address, and a bridge connects them.
 //
 // Everything lives in a user namespace of its own, so it needs no root, changes nothing outside, and ends with the
-// test's process. The hosts share the file system and the clock. The package needs unshare, nsenter and ip.
+// test's process. The hosts share the file system and the clock. The package needs unshare, nsenter and ip, and
+// for faults tc and iptables.
 package netlab
 
 import (
 	"bufio"
 	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -21,8 +24,9 @@ type Network struct {
 	// Switch has the bridge, and for each host an interface with the host's name.
 	Switch *Host
 
-	t     testing.TB
-	hosts map[string]*Host
+	t      testing.TB
+	hosts  map[string]*Host
+	inside bool // the test's own process is on the switch
 }
 
 // Host is a network namespace. Its interface is eth0.
@@ -30,8 +34,9 @@ type Host struct {
 	Name    string
 	Address string // such as 10.0.0.11
 
-	t   testing.TB
-	pid string // of the process that keeps the namespace alive
+	t       testing.TB
+	network *Network
+	pid     string // of the process that keeps the namespace alive
 }
 
 // New returns a network without hosts. It skips the test on a system that allows no namespaces.
@@ -44,10 +49,42 @@ func New(t testing.TB) *Network {
 		t.Skipf("this test needs network namespaces, and the programs unshare and ip: %v: %s", err, out)
 	}
 
-	n := &Network{Switch: &Host{Name: "switch", t: t}, t: t, hosts: map[string]*Host{}}
+	n := newNetwork(t)
 	n.Switch.hold(exec.Command("unshare", unshare...))
 	n.Switch.Run("ip link add lan type bridge; ip link set lan up")
 	return n
+}
+
+// Inside returns a network whose switch is the test's own namespace, so that the test reaches the hosts from 10.0.0.1.
+// A process cannot enter a user namespace once it has threads, so `make check-drills` starts it in one.
+func Inside(t testing.TB) *Network {
+	t.Helper()
+	if os.Getenv("BIZRA_LAB") == "" {
+		t.Fatal("this test changes network interfaces; `make check-drills` runs it in namespaces of its own")
+	}
+
+	n := newNetwork(t)
+	n.inside = true
+	n.Switch.pid = strconv.Itoa(os.Getpid())
+	n.Switch.Run("echo 0 >/proc/sys/net/ipv4/ip_forward")
+	n.Bridge("lan", "10.0.0.1/24")
+	return n
+}
+
+func newNetwork(t testing.TB) *Network {
+	n := &Network{t: t, hosts: map[string]*Host{}}
+	n.Switch = &Host{Name: "switch", t: t, network: n}
+	return n
+}
+
+// Bridge adds a further network, on which the switch has an address such as 10.1.0.1/24.
+func (n *Network) Bridge(name, address string) {
+	n.t.Helper()
+
+	// Without a hardware address of its own, a bridge changes it whenever its ports change.
+	n.Switch.Run("ip link add name %s address 02:00:00:00:00:01 up type bridge", name)
+	n.t.Cleanup(func() { n.Switch.Run("ip link del dev %s", name) })
+	n.Switch.SetAddress(name, address)
 }
 
 // Host returns the host with a name of at most 15 bytes. The first call creates it, with the next free address.
@@ -57,15 +94,61 @@ func (n *Network) Host(name string) *Host {
 		return host
 	}
 
-	host := &Host{Name: name, Address: fmt.Sprint("10.0.0.", firstAddress+len(n.hosts)), t: n.t}
-	host.hold(n.Switch.Command("unshare", "--net", "--uts"))
-	n.hosts[name] = host
-
-	n.Switch.Run("ip link add name %s type veth peer name eth0 netns %s", name, host.pid)
-	n.Switch.Run("ip link set dev %s master lan up", name)
-	host.Run("hostname %s; ip link set lo up; ip link set eth0 up", name)
-	host.Run("ip address add %s/24 dev eth0; ip route add default via 10.0.0.1", host.Address)
+	address := fmt.Sprintf("10.0.0.%d/24", firstAddress+len(n.hosts))
+	host := n.Unplugged(name)
+	host.Connect("lan", "eth0", address)
+	host.Route("10.0.0.1")
 	return host
+}
+
+// Unplugged creates a host that has only its loopback interface.
+func (n *Network) Unplugged(name string) *Host {
+	n.t.Helper()
+	host := &Host{Name: name, t: n.t, network: n}
+	host.hold(n.Switch.Command("unshare", "--net", "--uts"))
+	host.Run("hostname %s; ip link set lo up", name)
+	n.hosts[name] = host
+	return host
+}
+
+// Connect gives the host a card on a bridge, with an address such as 10.1.0.11/24.
+func (h *Host) Connect(bridge, card, address string) {
+	h.t.Helper()
+	plug := strings.TrimSuffix(h.Name+"-"+card, "-eth0")
+	h.network.Switch.Run("ip link add name %s type veth peer name %s netns %s", plug, card, h.pid)
+	h.network.Switch.Run("ip link set dev %s master %s up", plug, bridge)
+
+	// By itself, the plug disappears only some time after the host, and the next test may need its name.
+	h.t.Cleanup(func() { h.network.Switch.Run("ip link del dev %s", plug) })
+	h.SetAddress(card, address)
+	h.Run("ip link set dev %s up", card)
+}
+
+// SetAddress replaces the addresses of a card, and makes the new one the host's Address.
+func (h *Host) SetAddress(card, address string) {
+	h.t.Helper()
+	h.Address, _, _ = strings.Cut(address, "/")
+	if strings.Contains(address, ":") {
+		address += " nodad" // skips the time in which IPv6 looks for duplicates
+	}
+	h.Run("ip address flush dev %s scope global; ip address add %s dev %s", card, address, card)
+}
+
+// Route sets the host's default route.
+func (h *Host) Route(via string) {
+	h.t.Helper()
+	h.Run("ip route replace default via %s", via)
+}
+
+// Program returns the path of a script that becomes a program on the host, with the same process ID.
+func (h *Host) Program(program string) string {
+	h.t.Helper()
+	path := filepath.Join(h.t.TempDir(), filepath.Base(program))
+	script := "#!/bin/sh\nexec '" + strings.Join(h.Command(program).Args, "' '") + "' \"$@\"\n"
+	if err := os.WriteFile(path, []byte(script), 0o700); err != nil { //nolint:gosec // it must be executable
+		h.t.Fatal(err)
+	}
+	return path
 }
 
 // hold completes and starts a command of unshare. The process ends when its input is closed, also if the test is
@@ -99,7 +182,12 @@ func (h *Host) hold(unshare *exec.Cmd) {
 
 // Command returns a command that runs on the host.
 func (h *Host) Command(program string, args ...string) *exec.Cmd {
-	enter := []string{"--target", h.pid, "--user", "--preserve-credentials", "--net", "--uts", program}
+	enter := []string{"--target", h.pid, "--net", "--uts"}
+	if !h.network.inside {
+		enter = append(enter, "--user", "--preserve-credentials")
+	}
+
+	enter = append(enter, program)
 	return exec.Command("nsenter", append(enter, args...)...) //nolint:gosec // the test chooses the command
 }
 

@@ -1,0 +1,143 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/node/status"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// link is what lies between the examined node and a voter.
+type link int
+
+const (
+	linkOpen       link = iota
+	linkNoWayBack       // the voter answers, but cannot open a connection to the node
+	linkNoWayThere      // the voter answers, but the node cannot open a connection to it
+	linkSlow            // the voter accepts a connection, but does not answer in time
+	linkDenied          // the voter does not accept the node's key
+	linkClosed          // the voter's machine answers, and nothing listens
+	linkStranger        // another node listens
+	linkNoAddress
+	linkDead // nothing comes back
+)
+
+// linkOf finds the state of a link. The faults have crossed the network, so only their texts are left.
+func linkOf(s *client.Status, v *client.VoterReach) link {
+	connects := v.To.Fault == ""
+	answers := !strings.HasPrefix(v.From.Fault, status.NotAsked)
+	late := slices.ContainsFunc(s.Voters, func(o client.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
+	says := func(text string) bool { return strings.Contains(v.To.Fault, text) }
+
+	switch {
+	case strings.Contains(v.From.Fault, p2p.ErrCallRefused.Error()):
+		return linkDenied
+	case connects && !answers, answers && late:
+		return linkSlow
+	case connects && v.From.Fault == "":
+		return linkOpen
+	case connects:
+		return linkNoWayBack
+	case answers:
+		return linkNoWayThere
+	case says("connection refused"):
+		return linkClosed
+	case says("address is not known"):
+		return linkNoAddress
+	case says("peer id mismatch") && !says("no route to host"): // a Docker bridge leads to the node itself
+		return linkStranger
+	default:
+		return linkDead
+	}
+}
+
+// works reports whether requests and answers pass.
+func (l link) works() bool { return l == linkOpen || l == linkNoWayBack || l == linkNoWayThere }
+
+// connections judges the links to the voters by what the node needs them for.
+func (c *checker) connections(found *facts) {
+	own := found.status
+	if own.Removed {
+		return
+	}
+
+	var reached, dead []string
+	for _, v := range found.voters {
+		if state := linkOf(own, &v); state.works() {
+			reached = append(reached, v.Name)
+		} else if state == linkDead {
+			dead = append(dead, v.Name)
+		}
+	}
+
+	// One broken network is more likely than several broken machines.
+	if len(dead) > 1 && len(dead) == len(found.voters) && found.readErr != nil {
+		c.add("connections", Fault, own.Node+" is cut off: nothing comes back from "+strings.Join(dead, ", "),
+			"Check the network and the firewall of "+own.Node+", in both directions. Then check those machines.")
+		return
+	}
+
+	isMember := own.Role == client.RoleMember
+	if isMember && len(reached) > 0 {
+		text := own.Node + " reaches " + strings.Join(reached, ", ") + "; a member needs one voter, and no open port"
+		c.add("connections", OK, text, "")
+	}
+
+	for _, v := range found.voters {
+		state := linkOf(own, &v)
+		text, do := describe(own, &v, state)
+		switch {
+		case isMember && state.works():
+		case isMember && found.readErr == nil:
+			// A firewall may hide voters from a member on purpose, but a closed port is news for the operator.
+			if state == linkClosed {
+				c.add("connections", Warning, text, do)
+			}
+		case state == linkOpen:
+			c.add("connections", OK, text, do)
+		case state.works():
+			c.add("connections", Warning, text, do)
+		default:
+			c.add("connections", Fault, text, do)
+		}
+	}
+}
+
+// describe says what the state of a link means, and what to do.
+func describe(s *client.Status, v *client.VoterReach, state link) (text, do string) {
+	switch state {
+	case linkOpen:
+		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
+			s.Node, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID), ""
+	case linkNoWayBack:
+		return oneWay(v.Name, s.Node, v.From.Fault)
+	case linkNoWayThere:
+		return oneWay(s.Node, v.Name, v.To.Fault)
+	case linkSlow:
+		return v.Name + " runs, but its answers to " + s.Node + " are late",
+			"Check the bandwidth and the delay between them, and the load of both machines."
+	case linkDenied:
+		return v.Name + " runs, but refuses " + s.Node,
+			"The network works. Ask an operator whether " + s.Node + " was revoked or removed."
+	case linkClosed:
+		return "nothing listens at the address of " + v.Name + ": " + v.To.Fault,
+			"Start " + v.Name + ", or replace it. If it runs, check its --listen and --announce."
+	case linkStranger:
+		return "another node has the address of " + v.Name + ": " + v.To.Fault,
+			"Start " + v.Name + " with its own home and with --join. If that home is lost, replace the voter."
+	case linkNoAddress:
+		return s.Node + " knows no address of " + v.Name, "Start " + v.Name + " with --join and a voter's address."
+	default:
+		return "nothing comes back from " + v.Name + " to " + s.Node + ": " + v.To.Fault,
+			"Check the network and the firewalls between them, in both directions, and that " + v.Name + " runs."
+	}
+}
+
+func oneWay(from, to, fault string) (text, do string) {
+	return from + " cannot connect to " + to + ": " + fault,
+		"They work over a connection that is open already, but a restart may part them. Open the port of " + to +
+			", or give it --announce with an address that works."
+}

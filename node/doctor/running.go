@@ -1,0 +1,253 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const (
+	readTimeout = 10 * time.Second // longer than an election
+	attemptsMax = 3
+)
+
+var errSeveralNodes = errors.New("different nodes answer in turn, as behind a load balancer")
+
+// facts is what a running node has answered.
+type facts struct {
+	status *client.Status
+	voters []client.VoterReach
+
+	// A linearizable read succeeds only if a majority confirms the leader, and the node has all of its entries. So it
+	// tests the way of a proof without adding one to the ledger.
+	readErr  error
+	readTook time.Duration
+}
+
+// running checks a running node and its region.
+func (c *checker) running(ctx context.Context, to *client.Client) {
+	peers, err := to.Peers(ctx)
+	var found *facts
+	if err == nil {
+		found, err = examine(ctx, to)
+	}
+	if err != nil {
+		c.add("node", Fault, err.Error(), adviceForNode(err))
+		return
+	}
+
+	c.judge(found)
+	c.versions(found.status, peers)
+}
+
+// examine collects the facts of one node. If the client changes nodes halfway, it begins again, because the connections
+// of a sick node would be blamed on a healthy one.
+func examine(ctx context.Context, to *client.Client) (*facts, error) {
+	for range attemptsMax {
+		found, err := collect(ctx, to)
+		if err != nil {
+			return nil, err
+		}
+
+		isItself := func(v client.VoterReach) bool { return v.PeerID == found.status.PeerID }
+		if !slices.ContainsFunc(found.voters, isItself) {
+			return found, nil
+		}
+	}
+	return nil, errSeveralNodes
+}
+
+func collect(ctx context.Context, to *client.Client) (*facts, error) {
+	reach, err := to.Reachability(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// A member is now connected to all voters in its reach, so its status reports on them.
+	found := &facts{voters: reach.Voters}
+	if found.status, err = to.Status(ctx); err != nil {
+		return nil, err
+	}
+
+	// The read comes last, because a client of several nodes, such as a login's, leaves one that fails it.
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+
+	began := time.Now()
+	_, found.readErr = to.Policy(ctx)
+	found.readTook = time.Since(began)
+	return found, nil
+}
+
+// judge turns facts into findings.
+func (c *checker) judge(f *facts) {
+	network := checker{where: c.where}
+	network.connections(f)
+	causeKnown := slices.ContainsFunc(network.findings, func(found Finding) bool { return found.State == Fault })
+
+	problems := page.Problems(f.status)
+	for _, p := range problems {
+		// The status alone cannot tell a voter that is down from one that is out of reach, so its advice is a guess.
+		guess, isGuess := strings.CutSuffix(p.Do, page.AskDoctor)
+		if isGuess && causeKnown {
+			guess = seeConnections
+		}
+		c.add("region", problemState(p), p.Title+". "+p.Text, guess)
+	}
+
+	allCanWait := len(problems) == 0 || problems[0].CanWait() // the most urgent is first
+	if allCanWait && f.readErr == nil {
+		c.voters(f.status)
+	}
+
+	c.reads(f, causeKnown)
+	c.records(f.status)
+	c.clocks(f.status)
+	c.findings = append(c.findings, network.findings...)
+}
+
+const seeConnections = "See the connections below."
+
+// reads says whether the node can serve.
+func (c *checker) reads(f *facts, causeKnown bool) {
+	s := f.status
+	if f.readErr == nil {
+		took := f.readTook.Milliseconds()
+		c.add("reads", OK, fmt.Sprintf("%s is up to date; a majority confirmed that in %d ms", s.Node, took), "")
+		return
+	}
+
+	var lacks int64
+	for _, v := range s.Voters {
+		lacks = max(lacks, v.Entries-s.Ledger.Size)
+	}
+
+	text := s.Node + " answers only stale reads: " + f.readErr.Error()
+	switch {
+	case !s.Ready && (causeKnown || lacks == 0): // the region's problems say why
+	case causeKnown:
+		c.add("reads", Fault, text, seeConnections)
+	case lacks > 0:
+		c.add("reads", Fault, s.Node+" is "+format.Count(lacks, "entry", "entries")+" behind, so reads fail there",
+			"Check again soon. If the number does not shrink, its link or its disk is too slow.")
+	default:
+		c.add("reads", Fault, text, "Check again soon. If it lasts, run `bizra doctor` on each voter.")
+	}
+}
+
+// records warns of machines whose records have not arrived.
+func (c *checker) records(s *client.Status) {
+	if len(s.Gaps) > 0 {
+		c.add("records", Warning, "some are missing from "+format.Count(len(s.Gaps), "machine", "machines"),
+			"Run `bizra doctor` on the machines that `bizra status` names.")
+	}
+}
+
+// clocks confirms that the clocks agree. If they do not, the region's problems name the wrong one.
+func (c *checker) clocks(s *client.Status) {
+	var most client.VoterStatus
+	for _, v := range s.Voters {
+		answered := v.NodeKey != s.NodeKey && v.Term > 0
+		if answered && abs(v.ClockMillis) >= abs(most.ClockMillis) {
+			most = v
+		}
+	}
+
+	apart := max(abs(most.ClockMillis), abs(s.ClockMillis))
+	if most.Name != "" && apart <= page.ClockOffMax.Milliseconds() {
+		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", apart, s.Node, most.Name), "")
+	}
+}
+
+// adviceForNode says what to do about a node that does not return its status.
+func adviceForNode(err error) string {
+	if errors.Is(err, errSeveralNodes) {
+		return "Name a single node with --node."
+	}
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return "Replace the file in its option tls-cert; the node uses the new one at once. " +
+			"If the certificate's dates are right, correct the clock of this machine."
+	}
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "The node runs, but this machine does not accept its certificate. " +
+			"Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
+	}
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Temporary() {
+		return "The node runs, but cannot answer now. Check again soon, or see its log."
+	} else if ok {
+		return "If it asks for a token, set BIZRA_TOKEN."
+	}
+
+	return "Start it, or name its address with --node."
+}
+
+// voters warns if the region stops when one voter is down.
+func (c *checker) voters(s *client.Status) {
+	n := 0
+	for _, v := range s.Voters {
+		if v.Suffrage == client.RoleVoter {
+			n++
+		}
+	}
+
+	if n > 2 {
+		c.add("region", OK, fmt.Sprintf("%s is ready; voters: %d", s.Region, n), "")
+		return
+	}
+
+	// For a server, [page.Problems] has this warning already.
+	if !p2p.OnLoopback(s.Addresses) {
+		return
+	}
+
+	which := "its only voter"
+	if n == 2 {
+		which = "one of its 2 voters"
+	}
+	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
+		"Add voters until it has three: `bizra invite voter`.")
+}
+
+func problemState(p page.Problem) string {
+	if p.Urgent() {
+		return Fault
+	}
+	return Warning
+}
+
+func abs(n int64) int64 { return max(n, -n) }
+
+// versions compares the program versions in the region.
+func (c *checker) versions(s *client.Status, peers *client.Peers) {
+	nodes := map[string][]string{s.Program: {s.Node}}
+	for _, p := range peers.Peers {
+		if p.Region == s.Region && p.Version != "" && p.PeerID != s.PeerID {
+			nodes[p.Version] = append(nodes[p.Version], cmp.Or(p.Name, p.PeerID))
+		}
+	}
+
+	if len(nodes) == 1 {
+		c.add("versions", OK, "all nodes run "+s.Program, "")
+		return
+	}
+
+	var parts []string
+	for version, names := range nodes {
+		parts = append(parts, strings.Join(names, ", ")+": "+version)
+	}
+
+	slices.Sort(parts)
+	c.add("versions", Warning, strings.Join(parts, "; "),
+		"Install the same version on all nodes. New rules come into force only after that.")
+}

@@ -1,0 +1,171 @@
+package doctor
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/node/status"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const timedOut = "context deadline exceeded"
+
+// healthyFacts returns the answers of a-1, or of a member m, in a region of the voters a-1, a-2 and a-3.
+func healthyFacts(node string) *facts {
+	s := &client.Status{Region: "a", Node: node, NodeKey: node, Role: client.RoleMember, Ready: true}
+	s.Ledger.Size = 100
+	f := &facts{status: s}
+	for _, name := range []string{"a-1", "a-2", "a-3"} {
+		s.Voters = append(s.Voters, client.VoterStatus{
+			Name: name, NodeKey: name, PeerID: name, Suffrage: client.RoleVoter, Term: 1, Entries: 100,
+		})
+		if name == node {
+			s.Role = client.RoleVoter
+			s.Raft.Leader = "a-2"
+		} else {
+			f.voters = append(f.voters, client.VoterReach{Name: name, PeerID: name})
+		}
+	}
+	return f
+}
+
+// lose makes the last voters silent, and gives new connections to them a fault.
+func (f *facts) lose(count int, fault string) {
+	for i := 1; i <= count; i++ {
+		v := &f.voters[len(f.voters)-i]
+		v.To.Fault = fault
+		v.From.Fault = status.NotAsked + timedOut
+		f.status.Voters[3-i].Silent = f.status.Role == client.RoleVoter
+	}
+}
+
+func (f *facts) stall(reason string) {
+	f.readErr = errors.New("no leader")
+	f.status.Ready = false
+	f.status.Reason = reason
+	f.status.Raft.Leader = ""
+}
+
+func TestVerdicts(t *testing.T) {
+	for _, c := range []struct {
+		name, asked string
+		change      func(*facts)
+		worst       string
+		says, never string // patterns
+	}{
+		{"healthy", "a-1", func(*facts) {}, OK, "ok reads.*\nok clocks", ""},
+		{"member behind NAT", "m", func(f *facts) {
+			for i := range f.voters {
+				f.voters[i].From.Fault = timedOut
+			}
+		}, OK, "m reaches a-1, a-2, a-3;", "Open the port"},
+		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut) }, OK, "m reaches a-1;", ""},
+		{"member whose voter has no leader", "m", func(f *facts) {
+			f.lose(2, timedOut)
+			f.readErr = errors.New("no leader")
+		}, Fault, "m answers only stale reads", "is ready"},
+		{"member sees a stopped voter", "m", func(f *facts) { f.lose(1, "connection refused") }, Warning, "Start a-3", ""},
+		{"member revoked", "m", func(f *facts) {
+			f.stall("the region refuses this member: " + p2p.ErrAccessRevoked.Error())
+			for i := range f.voters {
+				f.voters[i].From.Fault = status.NotAsked + p2p.ErrAccessRevoked.Error()
+			}
+		}, Fault, "m has no access.*bizra invite member", "Wait|firewall|bandwidth"},
+		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, Warning, "Open the port of a-3", "Start"},
+		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, Warning, "Open the port of a-1", "Start"},
+		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "connection refused") }, Fault, "nothing listens.*Start a-3", "network"},
+		{"address taken", "a-1", func(f *facts) { f.lose(1, "peer id mismatch") }, Fault, "another node has the address of a-3", "network"},
+		{"no address", "a-1", func(f *facts) { f.lose(1, "its address is not known") }, Fault, "Start a-3 with --join", "network"},
+		{"partition", "a-1", func(f *facts) { f.lose(1, timedOut) }, Fault, "from a-3.*both directions", "Start|cut off"},
+		{"full link", "a-1", func(f *facts) { f.lose(1, "") }, Fault, "a-3 runs.*bandwidth", "Start"},
+		{"cut off", "a-1", func(f *facts) {
+			f.lose(2, timedOut)
+			f.stall("no leader")
+		}, Fault, "a-1 is cut off.*firewall of a-1", "Start"},
+		{"majority stopped", "a-1", func(f *facts) {
+			f.lose(2, "connection refused")
+			f.stall("no leader")
+		}, Fault, "Start a-2.*\n.*Start a-3", "cut off"},
+		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, Fault, "a-1 hears no leader.*its link", "Start"},
+		{"itself behind", "a-1", func(f *facts) {
+			f.status.Ledger.Size = 40
+			f.readErr = errors.New(timedOut)
+		}, Fault, "a-1 is 60 entries behind.*its link", "is ready"},
+		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, Warning, "clock of a-3 is wrong", "ok clocks"},
+		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, Warning, "clock of m is wrong", "ok clocks"},
+		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, Warning, "Log time is .* ahead", "is wrong"},
+		{"cycle", "m", func(f *facts) {
+			f.status.Parent = &client.ParentStatus{Error: "this region is its own ancestor"}
+		}, Warning, "cannot anchor.*its own ancestor", ""},
+		{"mirror in step", "a-1", mirror(client.RegionStatus{LagEntries: 9, AgeMillis: 500}), OK, "is ready", ""},
+		{"mirror behind", "a-1", mirror(client.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), Warning, "9 entries behind.*the link", ""},
+		{"mirror paused", "a-1", mirror(client.RegionStatus{Reason: "no room", AgeMillis: 90_000}), Warning, "not follow region b.*no room", ""},
+		{"mirror early", "a-1", mirror(client.RegionStatus{EarlyUntil: "noon"}), Warning, "clock of region b is ahead", "link"},
+	} {
+		f := healthyFacts(c.asked)
+		c.change(f)
+		var check checker
+		check.judge(f)
+
+		var report strings.Builder
+		worst := OK
+		for _, found := range check.findings {
+			fmt.Fprintln(&report, found.State, found.Check, found.Text, found.Do)
+			if found.State != OK && worst != Fault {
+				worst = found.State
+			}
+		}
+
+		has := func(pattern string) bool {
+			return pattern != "" && regexp.MustCompile(pattern).MatchString(report.String())
+		}
+		if worst != c.worst || !has(c.says) || has(c.never) {
+			t.Errorf("%s: doctor says\n%swant %s, with %q and without %q", c.name, &report, c.worst, c.says, c.never)
+		}
+	}
+}
+
+func mirror(r client.RegionStatus) func(*facts) {
+	r.Region = "b"
+	return func(f *facts) { f.status.Regions = []client.RegionStatus{r} }
+}
+
+// inTurn answers as a-1, but gives the status of a-2 for a number of times.
+type inTurn struct{ mixed int }
+
+func (n *inTurn) RoundTrip(r *http.Request) (*http.Response, error) {
+	var answer any = client.Reachability{Voters: healthyFacts("a-1").voters}
+	if r.URL.Path == "/v1/status" {
+		answer = client.Status{PeerID: "a-1"}
+		if n.mixed > 0 {
+			n.mixed--
+			answer = client.Status{PeerID: "a-2"}
+		}
+	}
+
+	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", "application/json")
+	err := json.NewEncoder(w).Encode(answer)
+	return w.Result(), err
+}
+
+func TestFactsAreOfOneNode(t *testing.T) {
+	for mixed, want := range map[int]error{attemptsMax - 1: nil, attemptsMax: errSeveralNodes} {
+		to, err := client.New(client.Config{URLs: []string{"http://a"}, HTTPClient: &http.Client{Transport: &inTurn{mixed}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		found, err := examine(t.Context(), to)
+		if !errors.Is(err, want) || err == nil && found.status.PeerID != "a-1" {
+			t.Errorf("after %d changes of the node: %+v and %v, want the facts of a-1 or %v", mixed, found, err, want)
+		}
+	}
+}

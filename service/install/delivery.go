@@ -1,0 +1,61 @@
+package install
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/doctor"
+)
+
+const (
+	deliverySlow  = 10 * time.Second // a record usually leaves within a second
+	deliveryStuck = 24 * time.Hour   // a laptop may be offline for a journey
+)
+
+// Delivery judges whether the records of this machine reach their region.
+func (s *Status) Delivery(now time.Time) doctor.Finding {
+	finding := func(state, text, do string) doctor.Finding {
+		text = strings.ReplaceAll(text, "\n", "; ")
+		return doctor.Finding{Where: s.Home, Check: "records", State: state, Text: text, Do: do}
+	}
+
+	var waited time.Duration
+	var why string
+	if s.Oldest != nil {
+		why = s.Oldest.Problem
+		if at, err := time.Parse(time.RFC3339, s.Oldest.At); err == nil {
+			waited = now.Sub(at)
+		}
+	}
+
+	waiting := format.Count(s.Unsent, "record waits", "records wait")
+	late := doctor.Warning
+	if waited > deliveryStuck {
+		late = doctor.Fault
+	}
+
+	switch {
+	case s.Stopped && s.Unsent == 0:
+		return finding(doctor.OK, "none waits, and `bizra down` has stopped the service", "")
+	case s.Process == 0:
+		return finding(late, waiting+", and the service does not run", "run `bizra up`")
+	case len(s.Denied) > 0:
+		agent := slices.Min(slices.Collect(maps.Keys(s.Denied)))
+		return finding(doctor.Fault, "all calls of "+agent+" are denied, because "+s.Denied[agent],
+			"waiting does not help; `bizra status` lists all such agents")
+	case s.Problem != "" && s.Joined:
+		return finding(late, waiting+", and region "+s.Region+" takes none: "+s.Problem,
+			"none is lost; check this machine's network or VPN, and then ask the region's operators")
+	case s.Problem != "":
+		return finding(late, waiting+", and the service takes none: "+s.Problem, "run `"+s.Log+"`")
+	case waited > deliverySlow:
+		return finding(late, waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),
+			"none is lost, and the region answers; check again whether the number shrinks")
+	default:
+		return finding(doctor.OK, "they reach region "+s.Region, "")
+	}
+}
