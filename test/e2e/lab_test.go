@@ -97,7 +97,7 @@ type lab struct {
 func newLab(t *testing.T, parts []string) *lab {
 	l := &lab{Network: netlab.Inside(t), t: t, nodes: map[string]*Node{}, users: map[string]*user{}}
 	names := []string{"a"}
-	options := Options{Name: "lab"}
+	options := Options{Name: "lab", Flags: []string{"--request-rate", "100000"}} // the test checks every proof
 	if slices.Contains(parts, "b-1") {
 		names = append(names, "b")
 		options.Voters = 1
