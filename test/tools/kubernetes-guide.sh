@@ -23,7 +23,7 @@ request() { curl -sS --fail-with-body -m 10 --cacert ca.crt -H "Authorization: B
 send_proofs() {
 	for ((round = 0; ; round++)); do
 		seq -f "{\"action\":\"session.open\",\"data\":{\"region\":\"eu\",\"session\":\"load-$round-%g\"}}" 20 |
-			bizra submit --sign-only --key load.key --agent-id load --federation acme-keys/federation.json --context none - >proofs
+			command bizra submit --sign-only --key load.key --agent-id load --federation acme-keys/federation.json --context none - >proofs
 		while read -r proof; do
 			[ ! -f stop ] || return 0
 			if answer=$(request --json "$proof" https://acme.agents:8420/v1/proofs 2>&1); then echo ok; else echo "failed: $answer"; fi
