@@ -144,7 +144,8 @@ A command uses the first of these:
 	root.SetFlagErrorFunc(explainFlagError)
 
 	addCommandGroups(root)
-	root.AddCommand(newGuardCommand(), newServiceCommand(), newKubernetesCommand(), newVersionCommand(), newManCommand())
+	root.AddCommand(newGuardCommand(), newServiceCommand(), newKubernetesCommand())
+	root.AddCommand(newVersionCommand(), newManCommand())
 
 	tellApart(root)
 	fitHelp(root)

@@ -194,7 +194,8 @@ def test_no_command_is_signed_without_the_guard(client: Client, monkeypatch: pyt
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
     bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
     key = Key()
-    with serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http") as url, Client(key, url) as c:
+    node = serving("node", "--data-dir", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0", "--open-http")
+    with node as url, Client(key, url) as c:
         with pytest.raises(ProofDenied, match="not registered"):
             c.open()
 
