@@ -241,3 +241,7 @@ func callHook[T any](hook func(T), event T) {
 		hook(event)
 	}
 }
+
+// SharedDiskStall is the [region.Config.StoreLimit] for a region whose voters all use one disk, as on a laptop. A voter
+// stops at a stalled write so that another one can lead, and here none could.
+const SharedDiskStall = time.Hour

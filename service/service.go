@@ -189,6 +189,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 		s.cfg.Log.Warn("recall ranks by words alone", "error", err)
 	}
 
+	cfg.Raft.StoreLimit = node.SharedDiskStall
 	if err := s.index.Want(ctx); err != nil { // `bizra log` shows the entries of calls
 		return err
 	}

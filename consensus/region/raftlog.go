@@ -15,6 +15,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/metadb"
+	walsegment "github.com/hashicorp/raft-wal/segment"
 	"go.etcd.io/bbolt"
 )
 
@@ -166,7 +167,9 @@ func makeWAL(d *disk, dir string, logger *slog.Logger) error {
 // file lock would prevent the log from being opened again.
 type walLog struct {
 	*wal.WAL
-	meta *metadb.BoltMetaDB
+	meta   *metadb.BoltMetaDB
+	path   string
+	logger *slog.Logger
 }
 
 func openWAL(path string, logger *slog.Logger) (*walLog, error) {
@@ -176,7 +179,7 @@ func openWAL(path string, logger *slog.Logger) (*walLog, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open the write-ahead log in %s: %w", path, err), meta.Close())
 	}
-	return &walLog{w, meta}, nil
+	return &walLog{WAL: w, meta: meta, path: path, logger: logger}, nil
 }
 
 // GetLog implements raft.LogStore. raft-wal v0.4.0 still returns removed entries while their segment exists. A
@@ -190,6 +193,41 @@ func (w *walLog) GetLog(index uint64, log *raft.Log) error {
 		return raft.ErrLogNotFound
 	}
 	return w.WAL.GetLog(index, log)
+}
+
+// DeleteRange implements raft.LogStore. Cutting the end of the log, as a deposed leader does, seals a segment that may
+// be nearly empty. raft-wal would keep its reserved space until all its entries are removed.
+func (w *walLog) DeleteRange(first, last uint64) error {
+	if err := w.WAL.DeleteRange(first, last); err != nil {
+		return err
+	}
+	if err := w.shrinkSealed(); err != nil {
+		w.logger.Warn("a file of the Raft log keeps its unused space", "error", err)
+	}
+	return nil
+}
+
+// shrinkSealed gives the unused end of each sealed segment back to the file system.
+func (w *walLog) shrinkSealed() error {
+	state, err := w.meta.Load(w.path)
+	if err != nil {
+		return err
+	}
+
+	for _, info := range state.Segments {
+		if info.SealTime.IsZero() || info.IndexStart == 0 || info.IndexStart >= walSegmentBytes/2 {
+			continue
+		}
+
+		// Only the index and a commit record follow the entries. The index has 4 bytes for each entry, and an entry
+		// has at least 8.
+		const commitBytesMax = 64
+		usedMax := int64(info.IndexStart + info.IndexStart/2 + commitBytesMax) //nolint:gosec // compared above
+		if err := os.Truncate(filepath.Join(w.path, walsegment.FileName(info)), usedMax); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (w *walLog) Close() error { return errors.Join(w.WAL.Close(), w.meta.Close()) }

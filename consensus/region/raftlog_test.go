@@ -287,3 +287,46 @@ func lastNonZero(b []byte) int {
 	}
 	return i
 }
+
+// Each lost leadership cuts the end of the log.
+func TestACutLogGivesItsSpaceBack(t *testing.T) {
+	const cuts = 10
+	dir := t.TempDir()
+	log, err := openWAL(dir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for index := uint64(1); index <= cuts; index++ {
+		stored := log.StoreLogs([]*raft.Log{{Index: index, Data: []byte("kept")}, {Index: index + 1}})
+		if err := errors.Join(stored, log.DeleteRange(index+1, index+1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := log.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	size := int64(0)
+	segments, _ := filepath.Glob(filepath.Join(dir, "*.wal"))
+	for _, path := range segments {
+		if info, err := os.Stat(path); err == nil {
+			size += info.Size()
+		}
+	}
+	if len(segments) <= cuts || size > walSegmentBytes+1<<20 {
+		t.Errorf("after %d cuts, %d files have %d bytes; want only one of full size", cuts, len(segments), size)
+	}
+
+	if log, err = openWAL(dir, slog.New(slog.DiscardHandler)); err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+
+	for index := uint64(1); index <= cuts; index++ {
+		var entry raft.Log
+		if err := log.GetLog(index, &entry); err != nil || string(entry.Data) != "kept" {
+			t.Errorf("entry %d is %q (%v), want it kept", index, entry.Data, err)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
@@ -159,6 +160,10 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 				OpenMembership: operator,
 			}
 
+			cfg.Raft.HeartbeatTimeout = patience
+			cfg.Raft.ElectionTimeout = patience
+			cfg.Raft.LeaseTimeout = patience
+			cfg.Raft.StoreLimit = node.SharedDiskStall
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
 			cfg.API.Open = true // these nodes are only for trying things out
 			if len(f.Nodes) > 0 {
@@ -259,3 +264,7 @@ func openKey(path string) (pci.Signer, error) {
 	}
 	return key, err
 }
+
+// patience replaces Raft's timeouts. All voters run in one process, so one that is late is busy and not dead, and an
+// election would only add work.
+const patience = 2 * time.Second
