@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +17,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multistream"
+
+	"github.com/bizra/bizra/internal/progress"
 )
 
 // Fault codes of this package. Protocols may add their own.
@@ -28,7 +31,7 @@ const (
 	faultCodeBytesMax   = 64
 	faultDetailBytesMax = 512
 	replyBytesMax       = 1 << 10 // encoding overhead of a reply
-	// CallTimeout limits a [Call] whose context has no earlier deadline.
+	// CallTimeout limits a [Call] whose context has no earlier deadline. Long messages get more: see package progress.
 	CallTimeout = 15 * time.Second
 	// CallResponseBytesMax is the longest response that [Call] accepts; see [CallLimit].
 	CallResponseBytesMax = 1 << 20
@@ -89,9 +92,9 @@ func Call(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, reques
 
 // CallLimit is [Call] with another limit for the length of the response.
 func CallLimit(
-	ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
+	parent context.Context, h host.Host, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	ctx, cancel := progress.WithTimeout(parent, CallTimeout)
 	defer cancel()
 	s, err := h.NewStream(ctx, p, proto)
 	if err != nil {
@@ -103,14 +106,14 @@ func CallLimit(
 // CallConn is [CallLimit] over one connection. Several processes with one key are one peer, but each has its own
 // connections.
 func CallConn(
-	ctx context.Context, h host.Host, c network.Conn, proto protocol.ID, responseBytesMax int, request, response any,
+	parent context.Context, h host.Host, c network.Conn, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
 	p := c.RemotePeer()
 	if !ManyOrigins(h.Network().ConnsToPeer(p)) {
-		return CallLimit(network.WithNoDial(ctx, "one connection"), h, p, proto, responseBytesMax, request, response)
+		return CallLimit(network.WithNoDial(parent, "one connection"), h, p, proto, responseBytesMax, request, response)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, CallTimeout)
+	ctx, cancel := progress.WithTimeout(parent, CallTimeout)
 	defer cancel()
 
 	// The host would pick any connection, so open the stream on this one and select the protocol by hand.
@@ -137,7 +140,7 @@ func ManyOrigins(conns []network.Conn) bool {
 }
 
 func callOver(
-	ctx context.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
+	ctx *progress.Context, s network.Stream, p peer.ID, proto protocol.ID, responseBytesMax int, request, response any,
 ) error {
 	// Reading from a stream ignores the context.
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
@@ -150,12 +153,12 @@ func callOver(
 	return nil
 }
 
-func exchange(ctx context.Context, s network.Stream, responseBytesMax int, request, response any) error {
+func exchange(ctx *progress.Context, s network.Stream, responseBytesMax int, request, response any) error {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = s.SetDeadline(deadline)
 	}
 
-	sendErr := WriteMessage(s, messageBytesMax, request)
+	sendErr := WriteMessage(timedWriter{s, ctx.Timer}, messageBytesMax, request)
 	if errors.Is(sendErr, ErrFrameTooLong) || errors.Is(sendErr, errEncode) {
 		return sendErr
 	}
@@ -165,7 +168,7 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 
 	// Read even if sending failed: only reading returns the peer's reason for a reset.
 	var answer reply
-	if err := ReadMessage(s, responseBytesMax+replyBytesMax, &answer); err != nil {
+	if err := ReadMessage(ctx.Reader(s), responseBytesMax+replyBytesMax, &answer); err != nil {
 		if sendErr != nil {
 			return fmt.Errorf("send request: %w: %w", sendErr, err)
 		}
@@ -180,6 +183,17 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 	}
 
 	return Unmarshal(answer.Body, response)
+}
+
+// timedWriter gives a timer the time that each write needs on a slow link.
+type timedWriter struct {
+	to    io.Writer
+	timer *progress.Timer
+}
+
+func (w timedWriter) Write(b []byte) (int, error) {
+	w.timer.Sending(len(b))
+	return w.to.Write(b)
 }
 
 // printable replaces the characters with which a peer could control the terminal that shows its text.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 )
 
 // Errors of joining; test with errors.Is.
@@ -126,7 +127,7 @@ func joinRound(
 	for next := 0; len(failures) < len(targets); next++ {
 		if next < len(targets) {
 			asking.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, joinTryTimeout)
+				ctx, cancel := progress.WithTimeout(ctx, joinTryTimeout)
 				defer cancel()
 				if joined, err := ask(ctx, targets[next]); err != nil {
 					errs <- err

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/internal/remote"
 )
 
@@ -430,9 +431,15 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		return nil
 	}
 
+	deadline := time.Now().Add(lim.Timeout)
+	_ = stream.SetReadDeadline(deadline)
+	body := progress.Reader(stream, func(earned time.Duration) {
+		deadline = deadline.Add(earned)
+		_ = stream.SetReadDeadline(deadline)
+	})
+
 	var request Request
-	_ = stream.SetReadDeadline(time.Now().Add(lim.Timeout))
-	if err := readMessage(stream, lim.RequestBytesMax, &request, reserve); err != nil {
+	if err := readMessage(body, lim.RequestBytesMax, &request, reserve); err != nil {
 		return srv.failed(from, "request", err)
 	}
 
@@ -457,7 +464,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		}
 	}
 
-	_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout))
+	_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout + progress.Allowance(len(answer.Body))))
 	if err := WriteMessage(stream, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
 		return srv.failed(from, "response", err)
 	}

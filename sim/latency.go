@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	_ "embed"
 	"encoding/csv"
 	"fmt"
@@ -186,6 +187,7 @@ func (w *World) impair(key string, rule impairmentRule) {
 		for _, r := range rules {
 			i := r(a, b, proto, latency)
 			sum.Delay += i.Delay
+			sum.BytesPerSecond = cmp.Or(sum.BytesPerSecond, i.BytesPerSecond)
 			sum.Duplicate = sum.Duplicate || i.Duplicate
 			sum.Swap = sum.Swap || i.Swap
 		}

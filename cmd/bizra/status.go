@@ -156,6 +156,9 @@ func printVoters(w io.Writer, s *client.Status) {
 		if v.Silent {
 			leads += ", DOES NOT ANSWER"
 		}
+		if lacks := s.Ledger.Size - v.Entries; v.BehindMillis > 0 && lacks > 0 {
+			leads += ", " + entries(lacks) + " behind"
+		}
 		if v.Detail != "" {
 			leads += ", its change waits: " + v.Detail
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -52,8 +53,8 @@ type frameReader struct {
 }
 
 func (in *frameReader) next() *arrival {
-	watchdog := time.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
-	shared, err := in.frames.read(in.stream)
+	watchdog := progress.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
+	shared, err := in.frames.read(watchdog.Reader(in.stream))
 	if inTime := watchdog.Stop(); !inTime {
 		return &arrival{err: &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -42,7 +43,7 @@ type ServerConfig struct {
 const (
 	streamsMax        = 256              // open streams. Each needs up to 1 MiB
 	streamsPerPeerMax = 4                // open streams of one peer
-	writeTimeout      = 10 * time.Second // for one frame of up to 256 KiB
+	writeTimeout      = 10 * time.Second // for one frame, plus its time on a slow link
 	requestTimeout    = 5 * time.Second
 	heartbeatInterval = 5 * time.Second // when idle
 )
@@ -242,10 +243,11 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 }
 
 func (srv *Server) write(s Stream, f *frame) error {
-	slow := time.AfterFunc(srv.cfg.writeTimeout, func() { _ = s.Reset() })
+	limit := srv.cfg.writeTimeout + progress.Allowance(f.EncodedBytesMost())
+	slow := time.AfterFunc(limit, func() { _ = s.Reset() })
 	err := p2p.WriteMessage(s, FrameBytesMax, f)
 	if inTime := slow.Stop(); !inTime {
-		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, srv.cfg.writeTimeout)
+		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, limit)
 	}
 	if err == nil {
 		srv.metrics.sent(f)

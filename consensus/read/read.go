@@ -2,6 +2,7 @@
 //
 // The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
 // after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
+// A member asks through a voter, which may be the only one that it reaches.
 // A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a
 // voter too.
 //
@@ -13,6 +14,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -24,6 +27,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 )
 
 const (
@@ -60,6 +64,8 @@ type Reader struct {
 	CanCatchUp func() error     // returns an error if no node would send entries to this one
 	Expect     func(size int64) // is called with the leader's size before the reader waits for it
 	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
+
+	answered atomic.Value // peer.ID of the voter that gave the last read index
 }
 
 // Prefix identifies the first Size entries of a ledger.
@@ -147,7 +153,7 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 // RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
 // the nearest voter first, and the leader if that voter is behind or does not answer.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
-	if near := r.NearestVoter(); near != "" {
+	if near := r.firstChoice(); near != "" {
 		want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true})
 		if err == nil && want.Size == size {
 			return want, nil
@@ -176,10 +182,11 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 
-	req := &request{Version: version, Size: at}
+	req := &request{Version: version, Size: at, Relay: r.Raft() == nil}
 	hint := ""
-	for try := 0; ; try++ {
-		want, hint, err = r.tryReadIndex(ctx, hint, try, req)
+	asked := map[peer.ID]int{}
+	for {
+		want, hint, err = r.tryReadIndex(ctx, hint, asked, req)
 		if err == nil {
 			return want, nil
 		}
@@ -190,9 +197,9 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 }
 
 // tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader.
-// Without a hint, it asks the voters in turn. next is the hint for the next attempt.
+// Without a hint, it asks the voters in turn, which it counts in asked. next is the hint for the next attempt.
 func (r *Reader) tryReadIndex(
-	ctx context.Context, hint string, try int, req *request,
+	ctx context.Context, hint string, asked map[peer.ID]int, req *request,
 ) (want Prefix, next string, err error) {
 	if own := r.Raft(); own != nil {
 		want, err = ownPrefix(ctx, own, req)
@@ -204,24 +211,44 @@ func (r *Reader) tryReadIndex(
 		}
 	}
 
-	to, err := r.readTarget(hint, try)
+	to, err := r.readTarget(hint, asked)
 	if err != nil {
 		return want, "", err
 	}
-	return r.askPrefix(ctx, to, req)
+
+	asked[to]++
+	want, next, err = r.askPrefix(ctx, to, req)
+	if err == nil {
+		r.answered.Store(to)
+	}
+	return want, next, err
 }
 
-func (r *Reader) readTarget(hint string, try int) (peer.ID, error) {
+// firstChoice returns the voter that answered last, else the nearest one, else "". A silent voter then delays only
+// the reads that are under way when it falls silent.
+func (r *Reader) firstChoice() peer.ID {
+	last, _ := r.answered.Load().(peer.ID)
+	if slices.Contains(r.Voters(), last) && p2p.Connected(r.Host, last) {
+		return last
+	}
+	return r.NearestVoter()
+}
+
+func (r *Reader) readTarget(hint string, asked map[peer.ID]int) (peer.ID, error) {
 	if hint != "" && hint != r.Host.ID().String() {
 		if id, err := peer.Decode(hint); err == nil {
 			return id, nil
 		}
 	}
+
 	voters := r.Voters()
+	if first := r.firstChoice(); slices.Contains(voters, first) {
+		voters = append([]peer.ID{first}, voters...)
+	}
 	if len(voters) == 0 {
 		return "", ErrNoLeader
 	}
-	return voters[try%len(voters)], nil
+	return slices.MinFunc(voters, func(a, b peer.ID) int { return asked[a] - asked[b] }), nil
 }
 
 // awaitSize waits until this node has applied size entries.

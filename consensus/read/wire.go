@@ -15,8 +15,10 @@ import (
 )
 
 const (
-	version     = 1
-	callTimeout = 3 * time.Second
+	version      = 1
+	callTimeout  = 3 * time.Second
+	relayTimeout = 2 * time.Second // so that the member still learns who leads
+	dialTimeout  = time.Second     // for a voter that a member is not connected to, and may never reach
 )
 
 type request struct {
@@ -26,11 +28,13 @@ type request struct {
 	// Applied lets a voter answer even if it does not lead. It answers from the entries that it has applied, so the
 	// newest committed ones may be missing.
 	Applied bool `cbor:"3,keyasint,omitempty"`
+	// Relay lets a voter that does not lead ask the leader. A member may reach only that voter.
+	Relay bool `cbor:"4,keyasint,omitempty"`
 }
 
 type response struct {
 	Total    int64  `cbor:"1,keyasint"`           // entries of the ledger
-	Answered bool   `cbor:"2,keyasint"`           // the node leads, or it is a voter and Applied was set
+	Answered bool   `cbor:"2,keyasint"`           // by the leader, or by any voter if Applied was set
 	Leader   string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
 	Size     int64  `cbor:"4,keyasint,omitempty"`
 	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
@@ -46,9 +50,31 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 		PerPeerBurst:     64,
 	}
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
-		return answer(ctx, raft(), req)
+		res, err := answer(ctx, raft(), req)
+		if err == nil && !res.Answered && req.Relay {
+			res = relay(ctx, h, req, res)
+		}
+		return res, err
 	}
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, handle)
+}
+
+// relay returns the leader's answer to a request, or this voter's own if there is none. The leader is asked after the
+// member's read has begun, so the read stays linearizable.
+func relay(ctx context.Context, h host.Host, req *request, own *response) *response {
+	leader, err := peer.Decode(own.Leader)
+	if err != nil || leader == h.ID() {
+		return own
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
+	defer cancel()
+
+	var res response
+	if p2p.Call(ctx, h, leader, p2p.ProtocolRead, &request{Version: version, Size: req.Size}, &res) != nil {
+		return own
+	}
+	return &res
 }
 
 func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
@@ -89,6 +115,14 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 
 	ctx, stop := submit.WhileLeads(ctx, to, r.Leader)
 	defer stop()
+
+	if req.Relay && !p2p.Connected(r.Host, to) {
+		dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+		if err := p2p.Connect(dialing, r.Host, peer.AddrInfo{ID: to}); err != nil {
+			return p, "", err
+		}
+	}
 
 	var res response
 	if err := p2p.Call(ctx, r.Host, to, p2p.ProtocolRead, req, &res); err != nil {

@@ -75,8 +75,9 @@ type Config struct {
 // Peer is what another voter says about itself.
 type Peer struct {
 	Phase       Phase
-	ClockMillis int64 // Unix time
-	DiskLow     bool  // it has too little disk space to lead
+	ClockMillis int64         // Unix time
+	DiskLow     bool          // it has too little disk space to lead
+	WriteTime   time.Duration // see [ReplicaStatus]
 }
 
 // Hooks are called for events that metrics count. They must not block.

@@ -89,6 +89,7 @@ func (r *Region) lead(ctx context.Context) {
 		}
 		if ready {
 			r.moveFromFullDisk(ctx)
+			r.moveFromSlowDisk(ctx)
 		}
 
 		// A ticker wakes the process only while somebody waits for it.

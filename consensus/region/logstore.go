@@ -25,6 +25,7 @@ type watchedStore struct {
 	backing LogBacking
 	limit   time.Duration
 	report  func(error)
+	times   *writeTimes // may be nil
 }
 
 // watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is
@@ -67,6 +68,9 @@ func (w *watchedStore) GetLog(index uint64, log *raft.Log) error {
 func (w *watchedStore) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
 func (w *watchedStore) StoreLogs(logs []*raft.Log) error {
+	if w.times != nil {
+		defer w.times.add(time.Now())
+	}
 	return w.do("append", func() error { return w.backing.StoreLogs(logs) })
 }
 

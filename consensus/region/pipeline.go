@@ -22,7 +22,8 @@ type pipeline struct {
 	answers      chan raft.AppendFuture
 	closed       chan struct{}
 	once         sync.Once
-	unanswered   atomic.Int64 // requests
+	unanswered   atomic.Int64  // requests
+	underWay     *atomic.Int64 // their bytes; see [streamLayer]
 
 	// Only the goroutine that sends uses these:
 	commit uint64    // commit index in the last request
@@ -31,10 +32,13 @@ type pipeline struct {
 
 func newPipeline(
 	inner raft.AppendPipeline,
+	underWay *atomic.Int64,
 	stored func(uint64, <-chan struct{}) error,
 	acknowledged func(*raft.AppendEntriesRequest),
 ) *pipeline {
+	underWay.Store(0)
 	p := &pipeline{
+		underWay:       underWay,
 		AppendPipeline: inner,
 		stored:         stored,
 		acknowledged:   acknowledged,
@@ -50,6 +54,7 @@ func (p *pipeline) pump() {
 	for {
 		select {
 		case answer := <-p.AppendPipeline.Consumer():
+			p.underWay.Add(-bytesOf(answer.Request()))
 			failed := answer.Error() != nil || !answer.Response().Success ||
 				answer.Response().Term > answer.Request().Term
 			if failed {
@@ -96,6 +101,7 @@ func (p *pipeline) AppendEntries(
 	p.commit = args.LeaderCommitIndex
 	p.sent = time.Now()
 	p.unanswered.Add(1)
+	p.underWay.Add(bytesOf(args))
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
@@ -103,5 +109,6 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 
 func (p *pipeline) Close() error {
 	p.once.Do(func() { close(p.closed) })
+	p.underWay.Store(0)
 	return p.AppendPipeline.Close()
 }

@@ -19,20 +19,21 @@ import (
 
 // Region is this node's part in its region's Raft. The node is a voter, or a non-voter that will become one.
 type Region struct {
-	cfg       Config
-	id        raft.ServerID
-	disk      *disk
-	snapshots *snapshots
-	logs      *logStore
-	replica   *replica
-	texts     *textstore.Store // opened by Start
-	erasing   atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
-	textLocks textLocks
-	gate      gate
-	diskSpace *diskMonitor
-	progress  voterProgress
-	reads     sharedBarrier
-	raft      atomic.Pointer[raft.Raft] // nil before Raft runs
+	cfg        Config
+	id         raft.ServerID
+	disk       *disk
+	snapshots  *snapshots
+	logs       *logStore
+	replica    *replica
+	texts      *textstore.Store // opened by Start
+	erasing    atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
+	textLocks  textLocks
+	gate       gate
+	diskSpace  *diskMonitor
+	writeTimes writeTimes
+	progress   voterProgress
+	reads      sharedBarrier
+	raft       atomic.Pointer[raft.Raft] // nil before Raft runs
 
 	ctx        context.Context // ends with Close or a failure
 	cancel     context.CancelFunc
@@ -194,7 +195,7 @@ func (r *Region) openHome() error {
 	}
 
 	backing = &textLog{Log: textstore.Log{LogStore: backing, Texts: texts}, StableStore: backing, backing: backing}
-	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail}
+	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.needed = r.needed
 	r.logs.spare = r.diskSpace.spareBytes

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/internal/progress"
 )
 
 type remote struct {
@@ -55,6 +57,7 @@ type streamLayer struct {
 	offered   chan *conn
 	closed    chan struct{}
 	receiving atomic.Int32 // number of snapshots that are being received
+	underWay  atomic.Int64 // bytes of Raft entries that were sent to the peer, and are not answered yet
 
 	handlers sync.WaitGroup // of incoming streams, until they are closed
 
@@ -173,12 +176,12 @@ func (c *conn) Read(b []byte) (int, error) {
 	if c.layer.receiving.Load() > 0 {
 		// A snapshot may have any size, but it must not stall.
 		c.bounded.Store(true)
-		if err := c.SetReadDeadline(time.Now().Add(c.layer.timeout)); err != nil {
+		if err := c.Conn.SetReadDeadline(time.Now().Add(c.layer.timeout)); err != nil {
 			return 0, err
 		}
 	} else {
 		if hadDeadline := c.bounded.Swap(false); hadDeadline {
-			if err := c.SetReadDeadline(time.Time{}); err != nil {
+			if err := c.Conn.SetReadDeadline(time.Time{}); err != nil {
 				return 0, err
 			}
 		}
@@ -190,6 +193,22 @@ func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.unanswered.Add(int64(n))
 	return n, err
+}
+
+// Raft gives each RPC the same time. These methods add the time that the entries under way need on a slow link. A
+// heartbeat gets it too, because it may wait behind them.
+
+func (c *conn) SetDeadline(at time.Time) error { return c.Conn.SetDeadline(c.extended(at)) }
+
+func (c *conn) SetReadDeadline(at time.Time) error { return c.Conn.SetReadDeadline(c.extended(at)) }
+
+func (c *conn) SetWriteDeadline(at time.Time) error { return c.Conn.SetWriteDeadline(c.extended(at)) }
+
+func (c *conn) extended(deadline time.Time) time.Time {
+	if deadline.IsZero() {
+		return deadline
+	}
+	return deadline.Add(progress.Allowance(int(c.layer.underWay.Load())))
 }
 
 func (c *conn) Write(b []byte) (int, error) {

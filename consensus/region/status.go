@@ -16,11 +16,12 @@ type ReplicaStatus struct {
 	CommitIndex   uint64
 	AppliedIndex  uint64 // of the state machine; lower than CommitIndex after barriers and configurations
 	SnapshotIndex uint64
-	Entries       int64  // of the ledger
-	Free          *Space // free disk space at the last check; nil before the first
-	DiskFreeMin   int64  // free bytes that a leader needs to accept proofs; negative: no limit
-	DiskLow       bool   // the node accepts no proofs when it leads
-	Receiving     string // progress of a snapshot from another voter, or ""
+	Entries       int64         // of the ledger
+	Free          *Space        // free disk space at the last check; nil before the first
+	DiskFreeMin   int64         // free bytes that a leader needs to accept proofs; negative: no limit
+	DiskLow       bool          // the node accepts no proofs when it leads
+	WriteTime     time.Duration // median of the last appends to the log; 0 if there were none lately
+	Receiving     string        // progress of a snapshot from another voter, or ""
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader
 }
@@ -36,6 +37,7 @@ func (r *Region) Status() ReplicaStatus {
 		Free:         r.diskSpace.free.Load(),
 		DiskFreeMin:  r.diskSpace.min,
 		DiskLow:      r.diskSpace.low.Load(),
+		WriteTime:    r.writeTimes.median(),
 		Receiving:    r.snapshots.progress(),
 	}
 	if p := r.snapshots.newest(); p != nil {

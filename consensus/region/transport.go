@@ -19,7 +19,10 @@ const (
 	inboundStreamsMax = 16        // from one peer; Raft uses about four
 	rpcBytesMax       = 128 << 20 // unanswered requests on one stream, without the data of snapshots
 	remotesMax        = 64        // peers at the same time; much more than a region has
-	connPoolMax       = 3         // idle outgoing streams per peer
+	// catchUpBytesMax limits the entries of one request to a voter that is behind. It keeps each request that has
+	// arrived, so a broken connection or a new leader costs little.
+	catchUpBytesMax = 1 << 20
+	connPoolMax     = 3 // idle outgoing streams per peer
 	// The timeout of a snapshot is RPCTimeout for each of these bytes, which is practically unlimited. The receiver
 	// has to write, sync and verify the snapshot, and a timeout would make it start again. If the receiver is gone,
 	// the connection breaks.
@@ -33,7 +36,8 @@ type transportConfig struct {
 	Network Network
 	// Admit reports whether a peer may send this RPC now, or open a stream if command is nil.
 	Admit func(from raft.ServerID, command any) error
-	// RPCTimeout limits one RPC. For snapshots, see snapshotBytesPerTimeout.
+	// RPCTimeout limits one RPC, without the time that its entries need on a slow link.
+	// For snapshots, see snapshotBytesPerTimeout.
 	RPCTimeout time.Duration
 	// TransferTimeout limits the RPC that transfers leadership. Raft refuses all writes until it returns.
 	TransferTimeout time.Duration
@@ -238,9 +242,8 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		return nil, err
 	}
 
-	return newPipeline(p, t.cfg.Stored, func(request *raft.AppendEntriesRequest) {
-		t.cfg.Progress.acknowledged(id, request)
-	}), nil
+	acknowledged := func(request *raft.AppendEntriesRequest) { t.cfg.Progress.acknowledged(id, request) }
+	return newPipeline(p, &r.layer.underWay, t.cfg.Stored, acknowledged), nil
 }
 
 func (t *transport) AppendEntries(
@@ -250,14 +253,35 @@ func (t *transport) AppendEntries(
 		return err
 	}
 
-	err := t.call(id, func(n *raft.NetworkTransport) error { return n.AppendEntries(id, target, args, resp) })
+	to, err := t.remote(id)
 	if err != nil {
+		return err
+	}
+
+	// Raft limits only the number of entries. It continues after the last one that the request has on return.
+	for len(args.Entries) > 1 && bytesOf(args) > catchUpBytesMax {
+		args.Entries = args.Entries[:len(args.Entries)-1]
+	}
+	if len(args.Entries) > 0 {
+		to.layer.underWay.Store(bytesOf(args))
+		defer to.layer.underWay.Store(0)
+	}
+
+	if err := to.trans.AppendEntries(id, target, args, resp); err != nil {
 		return err
 	}
 	if resp.Success {
 		t.cfg.Progress.acknowledged(id, args)
 	}
 	return awaitOwn(t.cfg.Stored, args, t.ctx.Done())
+}
+
+// bytesOf returns the size of a request's entries.
+func bytesOf(request *raft.AppendEntriesRequest) (size int64) {
+	for _, entry := range request.Entries {
+		size += int64(len(entry.Data) + len(entry.Extensions))
+	}
+	return size
 }
 
 // awaitOwn waits until this node's own disk has the Raft entries of a request.

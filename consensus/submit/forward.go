@@ -8,10 +8,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/p2p"
 )
 
-const leaderWatchInterval = 100 * time.Millisecond
+const (
+	leaderWatchInterval = 100 * time.Millisecond
+	connectTimeout      = 2 * time.Second
+)
 
 // calls has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive meanwhile
 // share the next call, because a call costs more than a proof in it. Each node has its own calls, so one that hangs
@@ -36,7 +41,10 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit ti
 		q.wg.Go(func() { q.forwardAll(to, c) })
 	}
 	q.mu.Unlock()
-	return q.wait(ctx, s, limit)
+
+	size := sizeOf(s.raw) + len(s.document)
+	progress.Sending(ctx, size)
+	return q.wait(ctx, s, limit+progress.Allowance(size))
 }
 
 // forwardAll calls a node until no submission waits for it.
@@ -133,18 +141,19 @@ func (q *Queue) caller(token string) callFunc {
 // callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft
 // no longer considers that node the leader.
 func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) {
-	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.attemptTimeout)
+	limited, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
 
-	ctx, stop := WhileLeads(ctx, to, q.RaftLeader)
+	ctx, stop := WhileLeads(limited, to, q.RaftLeader)
 	defer stop()
 
-	if err := q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to}); err != nil {
+	if err := q.connect(ctx, to); err != nil {
 		return nil, region.NotCommitted(fmt.Errorf("connect to %v: %w", to, err))
 	}
 
 	request.TimeoutMillis = max(1, q.cfg.attemptTimeout.Milliseconds())
 	request.Hops = 1
+	request.Relay = q.silentVoter() != ""
 
 	// A node that is thought to lead must not forward the proofs again; see [submitRequest].
 	named := q.leads.Load()
@@ -153,6 +162,22 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) 
 		request.Hops = hopsMax
 	}
 	return call(ctx, q.cfg.Host, to, request)
+}
+
+// connect connects to a voter. It leaves time to ask another one, and remembers a voter that is out of reach.
+func (q *Queue) connect(ctx context.Context, to peer.ID) error {
+	if p2p.Connected(q.cfg.Host, to) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+
+	err := q.cfg.Host.Connect(ctx, peer.AddrInfo{ID: to})
+	if err != nil {
+		q.silent.Store(&silence{id: to, until: time.Now().Add(silentFor)})
+	}
+	return err
 }
 
 // WhileLeads returns a context for a call to the leader. It ends when this node's Raft knows another leader or none,

@@ -154,9 +154,10 @@ func (q *Queue) leading() bool {
 // target returns the node to ask, and whether it is thought to be the leader. It prefers the leader that the last node
 // named, then the one that this node's Raft knows. A node outside Raft's configuration then asks the last known leader,
 // a voter that it is connected to, or the voters in turn.
-func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
-	if hint := a.hint; hint != "" {
-		a.hint = ""
+func (q *Queue) target(tried *attempts) (to peer.ID, leads bool) {
+	if hint := tried.hint; hint != "" {
+		tried.hint = ""
+		tried.looked = false // if the leader is out of reach, the connected voter relays
 		return hint, true
 	}
 
@@ -172,14 +173,14 @@ func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 	}
 
 	voters := slices.DeleteFunc(slices.Clone(q.cfg.Voters()), func(p peer.ID) bool { return p == self })
-	if s := q.silent.Load(); s != nil && time.Now().Before(s.until) && len(voters) > 1 {
-		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == s.id })
+	if silent := q.silentVoter(); len(voters) > 1 {
+		voters = slices.DeleteFunc(voters, func(p peer.ID) bool { return p == silent })
 	}
 	if len(voters) == 0 {
 		return "", false
 	}
-	if !a.looked {
-		a.looked = true
+	if !tried.looked {
+		tried.looked = true
 		connected := func(p peer.ID) bool { return len(q.cfg.Host.Network().ConnsToPeer(p)) > 0 }
 		if i := slices.IndexFunc(voters, connected); i >= 0 {
 			return voters[i], false
@@ -188,6 +189,14 @@ func (q *Queue) target(a *attempts) (to peer.ID, leads bool) {
 
 	turn := q.asked.Add(1)
 	return voters[turn%uint64(len(voters))], false
+}
+
+// silentVoter returns the voter that has recently failed to answer, or "".
+func (q *Queue) silentVoter() peer.ID {
+	if s := q.silent.Load(); s != nil && time.Now().Before(s.until) {
+		return s.id
+	}
+	return ""
 }
 
 // RaftLeader returns the leader that this node's Raft knows, or "".

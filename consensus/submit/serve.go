@@ -53,9 +53,10 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 
 // answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are
 // accepted if this node is the leader. A voter also relays a few proofs for a node that does not know the leader, so
-// that the node need not connect to it for a rare proof.
+// that the node need not connect to it for a rare proof. It relays all for a node that cannot connect to it.
 func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Decided, error) {
 	leading := q.leading()
+	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
 	switch {
 	case request.Hops > hopsMax:
 		return nil, fmt.Errorf("%w: a submission after %d hops, at most %d", ErrTooLarge, request.Hops, hopsMax)
@@ -63,7 +64,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 		return q.submit(ctx, name, request.Proofs, request.Document)
 	case len(request.Proofs) == 0:
 		return nil, fmt.Errorf("%w: no proof: 1 to %d", ErrTooLarge, ProofsMax)
-	case !leading && (request.Hops == hopsMax || request.Document != nil || !q.configured()):
+	case !leading && (!mayRelay || !q.configured()):
 		return nil, region.NotCommitted(region.ErrNotLeader)
 	}
 
@@ -78,7 +79,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	switch {
 	case leading:
 		err = q.lead(ctx, s)
-	case q.held(s.source) > relayedMax:
+	case !request.Relay && q.held(s.source) > relayedMax:
 		err = region.NotCommitted(region.ErrNotLeader)
 	default:
 		err = q.attempt(ctx, s, new(attempts))

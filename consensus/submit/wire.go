@@ -48,6 +48,9 @@ type submitRequest struct {
 	Traces []tracedProofs `cbor:"5,keyasint,omitempty"` // of another node
 
 	Token string `cbor:"6,keyasint,omitempty"` // of the sender of all the proofs
+
+	// Relay asks a voter to forward any number of proofs, because the sender may not reach the leader.
+	Relay bool `cbor:"7,keyasint,omitempty"`
 }
 
 type submitResponse struct {

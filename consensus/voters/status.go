@@ -69,6 +69,7 @@ type NodeStatus struct {
 	Term         uint64   `cbor:"16,keyasint,omitempty"` // in Raft
 	Commits      []uint64 `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
 	Process      *process `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
+	WriteMillis  int64    `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 }
 
 // Reached is the result of a new connection to the node that asked for it.
@@ -177,6 +178,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 		AppliedIndex: r.AppliedIndex,
 		Entries:      r.Entries,
 		DiskLow:      r.DiskLow,
+		WriteMillis:  r.WriteTime.Milliseconds(),
 	}
 	if r.Free != nil {
 		status.FreeBytes = r.Free.Bytes
@@ -296,5 +298,10 @@ func (a *Asker) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error)
 	if err != nil {
 		return region.Peer{}, err
 	}
-	return region.Peer{Phase: s.Phase, ClockMillis: s.ClockMillis, DiskLow: s.DiskLow}, nil
+	return region.Peer{
+		Phase:       s.Phase,
+		ClockMillis: s.ClockMillis,
+		DiskLow:     s.DiskLow,
+		WriteTime:   time.Duration(s.WriteMillis) * time.Millisecond,
+	}, nil
 }

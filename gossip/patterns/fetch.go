@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -153,8 +154,8 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 	return errors.Join(failures...)
 }
 
-func (f *Fetcher) fetchFrom(ctx context.Context, source peer.ID) error {
-	ctx, cancel := context.WithTimeout(network.WithNoDial(ctx, "patterns justify no connection"), fetchTimeout)
+func (f *Fetcher) fetchFrom(parent context.Context, source peer.ID) error {
+	ctx, cancel := progress.WithTimeout(network.WithNoDial(parent, "patterns justify no connection"), fetchTimeout)
 	defer cancel()
 
 	have := f.Store.digests()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -134,7 +135,7 @@ func (r *Relay) Status(ctx context.Context) (*Status, error) {
 
 // refresh fetches the standing, unless that has just happened.
 func (r *Relay) refresh(ctx context.Context, from peer.ID) error {
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
 	select {

@@ -19,6 +19,14 @@ func (s *Server) calls(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+
+		// Whoever follows the list would take an empty page for a quiet region.
+		if len(page.Calls) == 0 && a[afterParam] != "" {
+			if err := s.checkCurrent(ctx); err != nil {
+				return nil, err
+			}
+		}
+
 		for i := range page.Calls {
 			confirm(&page.Calls[i], attested)
 		}

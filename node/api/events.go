@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -20,6 +21,8 @@ const (
 	eventsPage = 100 // entries that are read for one write
 	// outlookInterval is how often a stream checks for events that do not come from the ledger.
 	outlookInterval = time.Second
+	// unreadyMax is how long a stream stays open on a node that is not ready. An election takes less.
+	unreadyMax = 5 * time.Second
 	// eventRetryMillis is how long a browser waits before it connects again.
 	eventRetryMillis = 2000
 	lastEventID      = "Last-Event-ID"
@@ -61,6 +64,7 @@ type stream struct {
 	next       int64  // next entry to send
 	generation string // in which next is valid
 	told       wire.Outlook
+	readyAt    time.Time // when the node was last seen to be ready
 	buf        bytes.Buffer
 }
 
@@ -69,6 +73,7 @@ var errSlow = errors.New("the client has disconnected or reads too slowly")
 func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*stream, error) {
 	st := &stream{
 		server:     s,
+		readyAt:    time.Now(),
 		to:         http.NewResponseController(w),
 		w:          w,
 		kinds:      eventKinds(),
@@ -83,6 +88,10 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		last, _ := strconv.ParseInt(index, 10, 64) // the route has checked the format
 		st.next = last + 1
 		st.generation = cmp.Or(generation, wire.FirstGeneration)
+	}
+
+	if err := s.checkCurrent(r.Context()); err != nil {
+		return nil, err
 	}
 
 	// Return an error before the stream begins.
@@ -106,7 +115,16 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 	return st, nil
 }
 
-// run sends events until the context ends, the server stops or the client is too slow.
+// checkCurrent returns an error if this node may not receive new entries. A client cannot tell that from a quiet
+// region, so it must ask another node.
+func (s *Server) checkCurrent(ctx context.Context) error {
+	if err := s.backend.Ready(ctx); err != nil {
+		return &Unavailable{Reason: "This node would miss new entries: " + err.Error()}
+	}
+	return nil
+}
+
+// run sends events until the context ends, the server stops or is cut off, or the client is too slow.
 func (st *stream) run(ctx context.Context) error {
 	look := time.NewTicker(outlookInterval)
 	beat := time.NewTicker(wire.EventBeat)
@@ -143,10 +161,25 @@ func (st *stream) run(ctx context.Context) error {
 		case <-changed:
 			st.server.pause(ctx, changed)
 		case <-look.C:
+			if err := st.checkReady(ctx); err != nil {
+				return err
+			}
 		case <-beat.C:
 			st.buf.WriteString(": beat\n\n")
 		}
 	}
+}
+
+// checkReady returns an error if the node has not been ready for unreadyMax.
+func (st *stream) checkReady(ctx context.Context) error {
+	err := st.server.backend.Ready(ctx)
+	if err == nil {
+		st.readyAt = time.Now()
+	}
+	if time.Since(st.readyAt) < unreadyMax {
+		return nil
+	}
+	return err
 }
 
 // look writes pending events to the buffer. It reports whether there are more.
@@ -293,7 +326,7 @@ func (st *stream) send() error {
 	}
 
 	// This fails only without a connection, as in tests.
-	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout))
+	_ = st.to.SetWriteDeadline(time.Now().Add(st.server.cfg.EventTimeout + progress.Allowance(st.buf.Len())))
 	_, err := st.w.Write(st.buf.Bytes()) //nolint:gosec // the content type is set, and browsers may not guess another one
 	if err == nil {
 		err = st.to.Flush()

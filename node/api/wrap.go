@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"net/http"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -38,6 +40,7 @@ func (s *Server) wrap(rt *route) http.Handler {
 			connlimit.Busy(r)
 		} else {
 			connlimit.Receiving(r)
+			r = withPatientBody(w, r)
 		}
 
 		sw := &statusWriter{ResponseWriter: w, status: http.StatusOK}
@@ -90,10 +93,30 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 
 	if len(rep.body) > leaseWriteBytes {
 		w = held
+		deadline := time.Now().Add(writeTimeout + progress.Allowance(len(rep.body)))
+		_ = http.NewResponseController(w).SetWriteDeadline(deadline) // fails only without a connection
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
 	return cause
+}
+
+// withPatientBody returns the request with a body whose progress postpones the connection's deadlines.
+func withPatientBody(w http.ResponseWriter, r *http.Request) *http.Request {
+	start := time.Now()
+	body := progress.Reader(r.Body, func(earned time.Duration) {
+		start = start.Add(earned)
+
+		// These fail only without a connection, as in tests.
+		connection := http.NewResponseController(w)
+		_ = connection.SetReadDeadline(start.Add(readTimeout))
+		_ = connection.SetWriteDeadline(start.Add(writeTimeout))
+	})
+
+	// The server needs the original body, which it also closes.
+	patient := *r
+	patient.Body = io.NopCloser(body)
+	return &patient
 }
 
 // nothingToRead removes the read deadline of a request that is complete. It would interrupt a waiting request.
@@ -198,7 +221,8 @@ func (s *Server) work(ctx context.Context, do func(ctx context.Context) (*reply,
 	}
 	defer release()
 
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	// A member may have to forward the request over a slow link.
+	ctx, cancel := progress.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return do(ctx)
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -447,8 +448,8 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	}
 
 	if from := f.history.firstUnseen(&res.Head); from < res.Head.len() && res.Head.isSigned(f.history.region) {
-		// A round waits for all nodes, so a slow one must not hold it for long.
-		ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+		// A round waits for all nodes, so one that only trickles must not hold it for long.
+		ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
 		defer cancel()
 		res.Changes, err = askChanges(ctx, f.host, id, &res.Head, from)
 	}

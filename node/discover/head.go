@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -130,7 +131,7 @@ func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, fro
 
 // askPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
 func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
-	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 
 	for tries := 1; ; tries++ {

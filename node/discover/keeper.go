@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -340,7 +341,7 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 		base = own.verified()
 	}
 
-	ctx, cancel := context.WithTimeout(k.ctx, downloadTimeout)
+	ctx, cancel := progress.WithTimeout(k.ctx, downloadTimeout)
 	defer cancel()
 	changes, err := askChanges(ctx, k.cfg.Host, id, named, base.firstUnseen(named))
 	if err != nil {

@@ -94,10 +94,15 @@ func TestVerdicts(t *testing.T) {
 			f.stall("no leader")
 		}, Fault, "Start a-2.*\n.*Start a-3", "cut off"},
 		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, Fault, "a-1 hears no leader.*its link", "Start"},
+		{"voter behind", "a-1", func(f *facts) {
+			f.status.Voters[2].Entries = 40
+			f.status.Voters[2].BehindMillis = 60_000
+		}, Fault, "a-3 is 60 entries behind.*Stop no other", "Start"},
 		{"itself behind", "a-1", func(f *facts) {
 			f.status.Ledger.Size = 40
 			f.readErr = errors.New(timedOut)
 		}, Fault, "a-1 is 60 entries behind.*its link", "is ready"},
+		{"slow disk", "m", func(f *facts) { f.status.Voters[1].WriteMillis = 2000 }, Warning, "disk of a-2 is slow", ""},
 		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, Warning, "clock of a-3 is wrong", "ok clocks"},
 		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, Warning, "clock of m is wrong", "ok clocks"},
 		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, Warning, "Log time is .* ahead", "is wrong"},

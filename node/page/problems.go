@@ -37,9 +37,11 @@ func (p Problem) Urgent() bool { return p.When == now }
 func (p Problem) CanWait() bool { return p.When == thisWeek }
 
 const (
-	behindMax     = time.Minute // above this, a region's record counts as behind
-	votersAdvised = 3           // the fewest of which one may fail
-	diskLowTimes  = 4           // warn if less than this multiple of the minimum free space is left
+	behindMax      = time.Minute // above this, a region's record counts as behind
+	voterBehindMax = 10 * time.Second
+	writeSlow      = 250 * time.Millisecond // from here on, a leader looks for a voter with a faster disk
+	votersAdvised  = 3                      // the fewest of which one may fail
+	diskLowTimes   = 4                      // warn if less than this multiple of the minimum free space is left
 )
 
 // problems lists everything that needs a person, the most urgent first.
@@ -72,7 +74,7 @@ func (s *regionView) problems() []Problem {
 	}
 
 	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(),
-		s.clockProblems(), s.federationProblems())
+		s.clockProblems(), s.slowVoterProblems(), s.federationProblems())
 	slices.SortStableFunc(list, func(a, b Problem) int { return urgency(a) - urgency(b) })
 	return list
 }
@@ -303,6 +305,37 @@ func (s *regionView) clockProblems() (list []Problem) {
 	return list
 }
 
+// slowVoterProblems returns the voters that answer, but would hold the region up if it needed them.
+func (s *regionView) slowVoterProblems() (list []Problem) {
+	for _, v := range s.Voters {
+		write := time.Duration(v.WriteMillis) * time.Millisecond
+		switch {
+		case write >= writeSlow:
+			list = append(list, Problem{
+				today, "The disk of " + v.Name + " is slow",
+				fmt.Sprintf("A write takes %v. Records wait for it whenever the region needs this voter.", write),
+				"Find out what else uses that disk, or give it a faster one.",
+			})
+		case s.isBehind(&v):
+			behind := time.Duration(v.BehindMillis) * time.Millisecond
+			lacks := format.Count(s.Ledger.Size-v.Entries, "entry", "entries")
+			list = append(list, Problem{
+				s.urgencyOfLoss(), v.Name + " is " + lacks + " behind",
+				"The oldest is from " + format.Duration(behind) + " ago. Until it has them, it cannot stand in for " +
+					"another voter.",
+				"Stop no other voter. If the number does not shrink within two minutes, its link is too slow or " +
+					"broken: run `bizra doctor` on it.",
+			})
+		}
+	}
+	return list
+}
+
+func (s *regionView) isBehind(v *client.VoterStatus) bool {
+	// This node has measured the age with its own clock, which may be wrong.
+	return v.Entries < s.Ledger.Size && v.BehindMillis-max(0, s.ClockMillis) > voterBehindMax.Milliseconds()
+}
+
 // urgencyOfLoss returns now if the region would stop without one of the voters that keep up.
 func (s *regionView) urgencyOfLoss() string {
 	var voters, lost int
@@ -312,7 +345,7 @@ func (s *regionView) urgencyOfLoss() string {
 		}
 
 		voters++
-		if v.Silent {
+		if v.Silent || s.isBehind(&v) {
 			lost++
 		}
 	}

@@ -18,6 +18,9 @@ import (
 
 const noLedgerYet = "the ledger has no entries yet"
 
+// memberAgeMax is how old a ready member's knowledge of its region may be. An idle region confirms it every 5 s.
+const memberAgeMax = 30 * time.Second
+
 // NotReady returns the reason why the node cannot serve, or "" if it can.
 func (rp *Reporter) NotReady() string {
 	if err := rp.Failure(); err != nil {
@@ -39,6 +42,8 @@ func (rp *Reporter) NotReady() string {
 	case !s.CaughtUp:
 		return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d",
 			s.Size, s.Size+s.LagEntries)
+	case s.Age > memberAgeMax:
+		return "this member is out of date: the node that it follows has no leader, or the link to it is too slow"
 	}
 
 	return ""

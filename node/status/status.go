@@ -224,6 +224,9 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 		}
 		v := names.voter(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
 		v.Leader = srv.ID == st.Leader
+		if v.PeerID == rp.Host.ID().String() {
+			v.WriteMillis = st.WriteTime.Milliseconds()
+		}
 		list = append(list, v)
 	}
 
@@ -381,9 +384,20 @@ func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 				v.Term = is.Term
 				v.Entries = is.Entries
 				v.FreeBytes = is.FreeBytes
+				v.WriteMillis = is.WriteMillis
+				v.BehindMillis = rp.ageOfEntry(is.Entries)
 			}
 		}
 	}
+}
+
+// ageOfEntry returns how many milliseconds ago an entry was made, or 0 if this node does not have it.
+func (rp *Reporter) ageOfEntry(index int64) int64 {
+	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
+	if err != nil {
+		return 0
+	}
+	return max(0, rp.Wall().UnixMilli()-entry.ClockMillis())
 }
 
 // askVitals asks the other voters, if this node is a voter.

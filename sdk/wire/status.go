@@ -142,6 +142,10 @@ type VoterStatus struct {
 	Term        uint64 `json:"term,omitempty"`       // its Raft term
 	Entries     int64  `json:"entries,omitempty"`    // entries in its ledger; 0: unknown
 	FreeBytes   int64  `json:"free_bytes,omitempty"` // free space on its disk; 0: unknown
+
+	WriteMillis int64 `json:"write_ms,omitempty"` // median of its last writes to Raft's log; also for this node
+	// age of the oldest entry that this node has and the voter lacks; 0 if it lacks none
+	BehindMillis int64 `json:"behind_ms,omitempty"`
 }
 
 // LedgerStatus describes the node's copy of the region's ledger.

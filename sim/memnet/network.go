@@ -54,9 +54,11 @@ type Network struct {
 
 // Impairment describes how the network disturbs a write.
 type Impairment struct {
-	Delay     time.Duration // in addition to the latency; later writes to the stream wait as well
-	Duplicate bool          // it arrives twice
-	Swap      bool          // it changes places with the write before it, if that has not arrived yet
+	Delay time.Duration // in addition to the latency; later writes to the stream wait as well
+	// BytesPerSecond limits the stream. Streams do not share a limit. 0 means none.
+	BytesPerSecond int
+	Duplicate      bool // it arrives twice
+	Swap           bool // it changes places with the write before it, if that has not arrived yet
 }
 
 // New creates a network without hosts.

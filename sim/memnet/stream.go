@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -266,6 +267,17 @@ func (p *pipe) write(b []byte) (int, error) {
 	}
 }
 
+// sendSlowly queues a write in pieces, which arrive one after another from a time on. The caller holds mu.
+func (p *pipe) sendSlowly(b []byte, at time.Time, bytesPerSecond int) {
+	const pieceBytes = 8 << 10
+	for piece := range slices.Chunk(b, pieceBytes) {
+		at = at.Add(time.Duration(len(piece)) * time.Second / time.Duration(bytesPerSecond))
+		p.segments = append(p.segments, newSegment(at, piece))
+		p.unread += len(piece)
+		p.scheduleWake(p.segments[0].at)
+	}
+}
+
 // send queues a write for delivery. The caller holds mu.
 func (p *pipe) send(b []byte) {
 	impairment := p.conn.host.net.impairmentOf(p)
@@ -274,6 +286,11 @@ func (p *pipe) send(b []byte) {
 	// A stream is ordered, so a write cannot arrive before the previous one.
 	if k := len(p.segments); k > 0 && at.Before(p.segments[k-1].at) {
 		at = p.segments[k-1].at
+	}
+
+	if impairment.BytesPerSecond > 0 {
+		p.sendSlowly(b, at, impairment.BytesPerSecond)
+		return
 	}
 
 	p.segments = append(p.segments, newSegment(at, b))

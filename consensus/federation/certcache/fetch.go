@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -107,7 +108,7 @@ func (f *Fetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 
 	// Take the peer after the one that was asked last, or at first the one after this node.

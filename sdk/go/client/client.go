@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/internal/socketpath"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -48,7 +49,8 @@ type Config struct {
 	// RetryAfterMax is the longest pause that the client accepts in Retry-After. If a node asks for more,
 	// the request fails. The default is 15 s.
 	RetryAfterMax time.Duration
-	// AttemptTimeout limits one attempt. The default is 30 s.
+	// AttemptTimeout limits one attempt. A long request or answer gets more time, enough for 128 kbit/s. The default
+	// is 30 s.
 	AttemptTimeout time.Duration
 	// OnPause is called before each pause, with its reason and length. It must not block. It may be nil.
 	OnPause func(why error, pause time.Duration)
@@ -158,13 +160,12 @@ func New(cfg Config) (*Client, error) {
 func (c Config) endpoint(node string) endpoint {
 	dialer := net.Dialer{Timeout: 5 * time.Second}
 	t := &http.Transport{
-		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           dialer.DialContext,
-		TLSHandshakeTimeout:   5 * time.Second,
-		MaxIdleConnsPerHost:   16,
-		WriteBufferSize:       64 << 10,         // a shared request in one write
-		IdleConnTimeout:       30 * time.Second, // less than the node's, so that it closes no connection in use
-		ResponseHeaderTimeout: c.AttemptTimeout,
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         dialer.DialContext,
+		TLSHandshakeTimeout: 5 * time.Second,
+		MaxIdleConnsPerHost: 16,
+		WriteBufferSize:     64 << 10,         // a shared request in one write
+		IdleConnTimeout:     30 * time.Second, // less than the node's, so that it closes no connection in use
 	}
 
 	e := endpoint{strings.TrimRight(node, "/"), http.Client{Transport: t}}
@@ -328,10 +329,11 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 }
 
 // attempt sends a request once, and reads the whole answer. No HTTP status counts as an error here.
-func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.AttemptTimeout)
+func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*answer, error) {
+	ctx, cancel := progress.WithTimeout(parent, c.cfg.AttemptTimeout)
 	defer cancel()
 
+	ctx.Sending(len(r.body))
 	res, err := c.send(ctx, node, r)
 	if err != nil {
 		return nil, err
@@ -341,7 +343,7 @@ func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answe
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
 	announced := min(max(res.ContentLength, 0), announcedBytesMax)
 	body := bytes.NewBuffer(make([]byte, 0, announced+bytes.MinRead))
-	_, err = body.ReadFrom(io.LimitReader(res.Body, limit+1))
+	_, err = body.ReadFrom(io.LimitReader(ctx.Reader(res.Body), limit+1))
 	text := body.Bytes()
 	if err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", node.base, err)

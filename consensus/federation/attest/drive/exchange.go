@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	documents "github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -110,7 +111,7 @@ func (d *Driver) exchange(region string) error {
 }
 
 func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
-	ctx, cancel := context.WithTimeout(d.ctx, exchangeTimeout)
+	ctx, cancel := progress.WithTimeout(d.ctx, exchangeTimeout)
 	defer cancel()
 
 	var response attest.Exchange

@@ -1,0 +1,288 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	deadline "github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sim/memnet"
+)
+
+// badDay is a world with parts that are slow or half reachable, but not dead. Its fields are nodes of region a.
+type badDay struct {
+	*World
+	t                       *testing.T
+	leader, follower, third *Node
+	member                  *Node
+}
+
+func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
+	t.Helper()
+	shape := func(c *Config) {
+		c.Regions = regions
+		c.Members = 1
+		c.configure = func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory }
+	}
+
+	bubble(t, shape, func(t *testing.T, w *World) {
+		w.submit(t, "a", 1)
+		w.quiet(t, 5*time.Second)
+
+		leader := w.Leader("a")
+		others := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *Node) bool { return n == leader })
+		run(t, &badDay{World: w, t: t, leader: leader, follower: others[0], third: others[1], member: w.Nodes("a")[3]})
+	})
+}
+
+// slowLink gives the streams between some nodes and all others the speed of the slowest supported link.
+func (d *badDay) slowLink(behind ...*Node) {
+	d.impair("slow link", func(from, to *Node, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
+		if slices.Contains(behind, from) != slices.Contains(behind, to) {
+			link.BytesPerSecond = deadline.BytesPerSecondMin
+		}
+		return link
+	})
+}
+
+func (d *badDay) openings(count int) (proofs [][]byte) {
+	for range count {
+		d.proofs++
+		proofs = append(proofs, d.opening("a", fmt.Sprint("s", d.proofs)))
+	}
+	return proofs
+}
+
+// burst submits proofs in one request, and returns the index of the last.
+func (d *badDay) burst(at *Node, count int) int64 {
+	d.t.Helper()
+	decided, err := at.Running().Submit(d.t.Context(), d.openings(count))
+	if err == nil {
+		err = refusal(decided[count-1], nil)
+	}
+	if err != nil {
+		d.t.Fatalf("submit %d proofs at %s: %v", count, at.Name(), err)
+	}
+	return decided[count-1].Receipt.Index
+}
+
+// read makes a linearizable read, and returns how long it took.
+func (d *badDay) read(at *Node) time.Duration {
+	d.t.Helper()
+	began := time.Now()
+	if err := at.Running().ReadCurrent(d.t.Context(), func(*fsm.View) error { return nil }); err != nil {
+		d.t.Fatalf("read at %s: %v", at.Name(), err)
+	}
+	return time.Since(began)
+}
+
+// wantProblem checks what `bizra status` and `bizra doctor` say on a node. With "", they must name no problem.
+func (d *badDay) wantProblem(at *Node, want string) {
+	d.t.Helper()
+	inMemory := api.InMemory(func(string) http.Handler { return at.Running().Handler() })
+	region, err := client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: inMemory}})
+	noError(d.t, err)
+
+	status, err := region.Status(d.t.Context())
+	noError(d.t, err)
+
+	problems := page.Problems(status)
+	if !strings.Contains(fmt.Sprint(problems), want) || (want == "" && len(problems) > 0) {
+		d.t.Errorf("%s names the problems %q, want %q", at.Name(), problems, want)
+	}
+}
+
+func (d *badDay) awaitEntry(at *Node, index int64, limit time.Duration) {
+	d.t.Helper()
+	d.within(d.t, limit, at.Name()+" to catch up", func() bool {
+		return at.Running().Read(func(v *fsm.View) error {
+			_, err := v.Entry(index)
+			return err
+		}) == nil
+	})
+}
+
+func TestAVoterCatchesUpOverASlowLink(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		noError(t, d.follower.Stop())
+		var last int64
+		for range 5 {
+			last = d.burst(d.leader, 300)
+		}
+
+		d.slowLink(d.follower)
+		noError(t, d.follower.Start(t.Context()))
+		d.quiet(t, 30*time.Second)
+		d.wantProblem(d.leader, "entries behind")
+
+		d.awaitEntry(d.follower, last, 2*time.Minute)
+		d.quiet(t, 5*time.Second)
+		d.wantProblem(d.leader, "")
+
+		// It also keeps up with a burst, now that Raft sends without waiting for answers.
+		d.awaitEntry(d.follower, d.burst(d.leader, 300), 25*time.Second)
+	})
+}
+
+func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
+	onABadDay(t, 2, func(t *testing.T, d *badDay) {
+		d.slowLink(append([]*Node{d.member}, d.Nodes("b")...)...)
+		last := d.burst(d.member, 400)
+		d.awaitEntry(d.member, last, 2*time.Minute)
+		d.attested(t, 2*time.Minute, "a", last)
+	})
+}
+
+// A laptop sends its outbox in requests of up to a mebibyte.
+func TestALaptopSubmitsOverASlowLink(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		laptop, err := d.net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+		noError(t, err)
+		defer laptop.Close()
+
+		noError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.host.Addrs()}))
+		d.net.Impair(func(from, to peer.ID, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
+			if from == laptop.ID() || to == laptop.ID() {
+				link.BytesPerSecond = deadline.BytesPerSecondMin
+			}
+			return link
+		})
+
+		region, err := client.New(client.Config{
+			URLs:       []string{"http://" + d.follower.ID.String()},
+			HTTPClient: &http.Client{Transport: login.OverStreams(laptop)},
+			RetriesMax: -1,
+		})
+		noError(t, err)
+		defer region.Close()
+
+		began := time.Now()
+		results, err := region.SubmitAll(t.Context(), d.openings(client.BatchLinesMax))
+		noError(t, err)
+		noError(t, results[len(results)-1].Err())
+		if took := time.Since(began); took < 35*time.Second {
+			t.Errorf("the request took %v, want one that outlasts the plain limits of 30 s", took)
+		}
+	})
+}
+
+func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		d.partition("one port", func(from, to *Node) bool {
+			return (from == d.member || to == d.member) && from != d.follower && to != d.follower
+		})
+		d.quiet(t, 2*time.Minute)
+
+		for _, count := range []int{1, 200, 200} {
+			d.burst(d.member, count)
+			if took := d.read(d.member); took > time.Second {
+				t.Errorf("a read after %d proofs took %v, want less than a second", count, took)
+			}
+		}
+		d.wantProblem(d.member, "")
+
+		// Once its voter is cut off too, the member cannot answer reads, and must not claim to.
+		d.partition("island", func(from, to *Node) bool { return from == d.leader && to == d.follower })
+		d.within(t, time.Minute, "the member to be unready", func() bool { return d.member.Running().NotReady() != "" })
+		d.wantProblem(d.member, "is not ready")
+	})
+}
+
+func TestASilentFollowerDelaysOneReadAtMost(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		for _, silent := range []*Node{d.follower, d.third} {
+			d.partition("silent", func(from, to *Node) bool { return from == silent || to == silent })
+			slow := 0
+			for range 20 {
+				if d.read(d.member) > 500*time.Millisecond {
+					slow++
+				}
+				d.quiet(t, 500*time.Millisecond)
+			}
+			if slow > 1 {
+				t.Errorf("while %s was silent, %d of 20 reads were slow, want at most one", silent.Name(), slow)
+			}
+
+			d.partition("silent", nil)
+			d.quiet(t, 30*time.Second)
+		}
+	})
+}
+
+func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		watch := func(at *Node) (status int, ended bool) {
+			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+			defer cancel()
+
+			answer := httptest.NewRecorder()
+			request := httptest.NewRequestWithContext(ctx, http.MethodGet, "/v1/events", http.NoBody)
+			at.Running().Handler().ServeHTTP(answer, request)
+			return answer.Code, ctx.Err() == nil
+		}
+
+		d.partition("deaf", func(_, to *Node) bool { return to == d.follower })
+		if status, ended := watch(d.follower); status != http.StatusOK || !ended {
+			t.Errorf("an open stream: status %d, ended %v; want it to end", status, ended)
+		}
+		if status, _ := watch(d.follower); status != http.StatusServiceUnavailable {
+			t.Errorf("a new stream: status %d, want 503, which sends the client to another node", status)
+		}
+		if status, ended := watch(d.leader); status != http.StatusOK || ended {
+			t.Errorf("a stream of the leader: status %d, ended %v; want it to stay open", status, ended)
+		}
+	})
+}
+
+func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
+	for _, delay := range []time.Duration{300 * time.Millisecond, 2 * time.Second} {
+		onABadDay(t, 1, func(t *testing.T, d *badDay) {
+			d.leader.machine.writeDelay.Store(int64(delay))
+			defer d.leader.machine.writeDelay.Store(0)
+
+			for began := time.Now(); time.Since(began) < 30*time.Second; d.quiet(t, 200*time.Millisecond) {
+				_, _ = d.Submit(t.Context(), d.follower) // it may time out until the leader changes
+			}
+
+			began := time.Now()
+			d.burst(d.follower, 1)
+			if took := time.Since(began); took >= delay {
+				t.Errorf("with writes of %v on one voter, a proof still takes %v, want less", delay, took)
+			}
+			d.wantProblem(d.follower, "The disk of "+d.leader.Name()+" is slow")
+		})
+	}
+}
+
+func TestALeaderStaysIfAllDisksAreSlow(t *testing.T) {
+	onABadDay(t, 1, func(t *testing.T, d *badDay) {
+		for _, voter := range d.Voters("a") {
+			voter.machine.writeDelay.Store(int64(260 * time.Millisecond))
+		}
+
+		term := d.leader.Running().RaftStatus().Term
+		for range 20 {
+			d.burst(d.leader, 1)
+			d.quiet(t, 2*time.Second)
+		}
+		if now := d.leader.Running().RaftStatus().Term; now != term {
+			t.Errorf("the term went from %d to %d, want no election", term, now)
+		}
+	})
+}
