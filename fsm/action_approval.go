@@ -87,13 +87,6 @@ func digestOfEffects(effects []effect.Effect) [32]byte {
 	return sha256.Sum256(b)
 }
 
-// digestOfRule changes with the name of a rule, and with the effects that it matches.
-func digestOfRule(r *effect.Rule) [32]byte {
-	m := &r.Match
-	return sha256.Sum256(fmt.Appendf(nil, "rule %q %q %q %q %q %q %t %t",
-		r.Name, m.Does, m.What, m.Where, m.Label, m.UnlessLabel, m.Whole, m.Lost))
-}
-
 func (p *approval) standing() bool { return p.UntilMillis == 0 }
 
 func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
@@ -105,15 +98,15 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 	}
 
 	// Otherwise any step could claim the consent of the person who approved a rule.
-	if effect.Decide(rules, effects).Verdict != effect.Ask {
+	if effect.Decide(rules, effect.Call{Effects: effects}).Verdict != effect.Ask {
 		return false
 	}
 
 	// The approval covers the call if no rule but the approved one objects to it.
 	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool {
-		return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects
+		return r.Decision == effect.Ask && constitution.RuleDigest(&r) == p.Effects
 	})
-	return effect.Decide(others, effects).Verdict == effect.Allow
+	return effect.Decide(others, effect.Call{Effects: effects}).Verdict == effect.Allow
 }
 
 // checkApprover checks that the sender may decide about the agent's calls.
@@ -230,7 +223,7 @@ func (m *Machine) grantApproval(eval *evaluation) error {
 		if i < 0 {
 			return refuse(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
-		granted.Effects = digestOfRule(&rules[i])
+		granted.Effects = constitution.RuleDigest(&rules[i])
 	} else if granted.UntilMillis <= eval.at.clock || granted.UntilMillis > eval.at.clock+ApprovalMillisMax {
 		return refuse(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}

@@ -57,7 +57,7 @@ func (w *worker) bad() fsm.Receipt {
 
 // TestMeasuredSNR compares the machine's measured SNR with its own calculation.
 func TestMeasuredSNR(t *testing.T) {
-	r := newRig(t, withConstitution("version: 3\nbreaker: {throttle_below: 0, mute_below: 0}"))
+	r := newRig(t, withConstitution("version: 4\nbreaker: {throttle_below: 0, mute_below: 0}"))
 	w := r.worker("alice")
 	measured := 1.0
 	observe := func(v float64) { measured = 0.95*measured + 0.05*v }
@@ -132,7 +132,7 @@ func TestMeasuredSNR(t *testing.T) {
 // TestClaimAdviceCanBeFollowed uses an agent whose record supports no claim that could pass. The receipt must not
 // advise attempts that fail and only lengthen the wait.
 func TestClaimAdviceCanBeFollowed(t *testing.T) {
-	const patient = "version: 3\nbreaker: {after: 1000}\n"
+	const patient = "version: 4\nbreaker: {after: 1000}\n"
 	for name, c := range map[string]struct {
 		fails int64 // of 20 outcomes, the last ones
 		lower bool  // the claim may be lowered
@@ -175,7 +175,7 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 
 // TestBreakerThrottlesMutesAndTriesAgain takes one agent through every state of its breaker.
 func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
-	r := newRig(t, withConstitution("version: 3\nthresholds: {measured_snr_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
+	r := newRig(t, withConstitution("version: 4\nthresholds: {measured_snr_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
 	w, honest := r.worker("alice"), r.worker("bob")
 	for range 30 {
 		w.good()

@@ -44,7 +44,7 @@ func TestQuotas(t *testing.T) {
 		"bytes a day":     {"bytes_per_day: 12000", oneDay, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, withConstitution("version: 3\nlimits: {"+c.limits+"}"))
+			r := newRig(t, withConstitution("version: 4\nlimits: {"+c.limits+"}"))
 			a, b := r.registered("alice"), r.registered("bob")
 			r.now += 1234
 			for range 2 {

@@ -70,12 +70,16 @@ func (a *parsedAction) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecisio
 // ruleDecision applies the rules to the effects of a transition or a memory. The results are those of
 // [parsedAction.ruleDecision].
 func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
-	v := effect.Decide(rules, w.effects)
+	v := effect.Decide(rules, effect.Call{Effects: w.effects})
 	if v.Verdict == effect.Allow {
 		return nil, ""
 	}
 
-	r = &outcome.RuleDecision{Rule: rules[v.Rule].Name, Verdict: v.Verdict, Effect: w.effects[v.Effect]}
+	r = &outcome.RuleDecision{Rule: rules[v.Rule].Name, Verdict: v.Verdict}
+	if v.Effect >= 0 {
+		r.Effect = w.effects[v.Effect]
+	}
+
 	switch {
 	case v.Verdict == effect.Deny:
 		return r, reasonFateRule

@@ -107,7 +107,7 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, withConstitution("version: 3"))
+			r := newRig(t, withConstitution("version: 4"))
 			a := r.registered("alice")
 			head := r.walk(a, "s").Head
 			rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head, snr(c.score)))
@@ -149,16 +149,16 @@ func TestCompositeOfTheConstitution(t *testing.T) {
 		yaml string
 		code pci.Code
 	}{
-		"product":         {"version: 3", pci.RejectFateViolation},
-		"lower threshold": {"version: 3\nthresholds: {fate_min: 0.9}", pci.RejectFateViolation},
-		"lower still":     {"version: 3\nthresholds: {fate_min: 0.85}", pci.Success},
-		"geometric":       {"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric}", pci.Success}, // the fourth root of 0.855 is 0.9616
+		"product":         {"version: 4", pci.RejectFateViolation},
+		"lower threshold": {"version: 4\nthresholds: {fate_min: 0.9}", pci.RejectFateViolation},
+		"lower still":     {"version: 4\nthresholds: {fate_min: 0.85}", pci.Success},
+		"geometric":       {"version: 4\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric}", pci.Success}, // the fourth root of 0.855 is 0.9616
 		"geometric, weighted": {
-			"version: 3\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric, weights: {transparency: 3, fidelity: 1, accountability: 1, ethics: 1}}",
+			"version: 4\nthresholds: {fate_min: 0.96}\ncomposite: {rule: geometric, weights: {transparency: 3, fidelity: 1, accountability: 1, ethics: 1}}",
 			pci.RejectFateViolation,
 		},
 		"geometric, weightless": {
-			"version: 3\nthresholds: {fate_min: 0.98}\ncomposite: {rule: geometric, weights: {transparency: 0, fidelity: 1, accountability: 1, ethics: 1}}",
+			"version: 4\nthresholds: {fate_min: 0.98}\ncomposite: {rule: geometric, weights: {transparency: 0, fidelity: 1, accountability: 1, ethics: 1}}",
 			pci.Success,
 		},
 	} {
@@ -319,7 +319,7 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 
 // TestDecisionsStandInTheLedger reads receipts of all kinds from their entries again.
 func TestDecisionsStandInTheLedger(t *testing.T) {
-	r := newRig(t, withConstitution("version: 3"))
+	r := newRig(t, withConstitution("version: 4"))
 	a := r.registered("alice")
 	head := r.walk(a, "s").Head
 	var receipts []fsm.Receipt

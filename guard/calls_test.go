@@ -35,7 +35,7 @@ func TestCalls(t *testing.T) {
 		}
 
 		found := g.Examine(call)
-		if v := effect.Decide(rules, guard.Effects(found)); string(v.Verdict) != want {
+		if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); string(v.Verdict) != want {
 			t.Errorf("%s: %s, want %s: %v", what, v.Verdict, want, found)
 		}
 	}

@@ -116,7 +116,7 @@ func TestDeclaredTools(t *testing.T) {
 		}
 
 		found, rule := g.Examine(call), ""
-		if v := effect.Decide(rules, guard.Effects(found)); v.Rule >= 0 {
+		if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); v.Rule >= 0 {
 			rule = rules[v.Rule].Name
 		}
 		if rule != c.rule {

@@ -87,7 +87,7 @@ func TestWaysAround(t *testing.T) {
 		for want, commands := range decisions {
 			for _, command := range commands {
 				found := g.Examine(bash(command))
-				if v := effect.Decide(rules, guard.Effects(found)); v.Verdict != want {
+				if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); v.Verdict != want {
 					t.Errorf("%s: %s, want %s: %v for %.200q", name, v.Verdict, want, found, command)
 				}
 			}

@@ -236,7 +236,7 @@ func TestFindWithTooManyNamesAsks(t *testing.T) {
 	rules, g := readRules(t)
 	for names, want := range map[int]effect.Verdict{64: effect.Allow, 65: effect.Ask} {
 		found := g.Examine(bash("find . " + numbered("-name a%d -o ", names-1) + "-name b -delete"))
-		if got := effect.Decide(rules, guard.Effects(found)).Verdict; got != want {
+		if got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict; got != want {
 			t.Errorf("find with %d names: %s, want %s", names, got, want)
 		}
 	}

@@ -73,7 +73,7 @@ func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) boo
 	t.Helper()
 	match.Label = []string{"mine"}
 	effects := s.effects(t, map[string][]string{"mine": strings.Fields(patterns)}, text)
-	return effect.Decide([]effect.Rule{{Decision: effect.Deny, Match: match}}, effects).Verdict == effect.Deny
+	return effect.Decide([]effect.Rule{{Decision: effect.Deny, Match: match}}, effect.Call{Effects: effects}).Verdict == effect.Deny
 }
 
 var (
@@ -176,7 +176,7 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 		call := pick(rt, calls...)
 		labels := maps.Clone(base.Labels)
 		rules := slices.Clone(base.Rules)
-		before := effect.Decide(rules, project.effects(t, labels, call)).Verdict
+		before := effect.Decide(rules, effect.Call{Effects: project.effects(t, labels, call)}).Verdict
 
 		for step := range 6 {
 			if rapid.Bool().Draw(rt, "adds a label") {
@@ -191,7 +191,7 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 				})
 			}
 
-			after := effect.Decide(rules, project.effects(t, labels, call)).Verdict
+			after := effect.Decide(rules, effect.Call{Effects: project.effects(t, labels, call)}).Verdict
 			if before.Stricter(after) {
 				rt.Fatalf("%s: %s became %s with the labels %v", call, before, after, labels)
 			}

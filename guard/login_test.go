@@ -43,7 +43,7 @@ func TestAgentsCannotUseLogins(t *testing.T) {
 				call.Own = own
 				call.Dir = t.TempDir()
 				found := guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
-				if got := effect.Decide(rules, found).Verdict; (got == effect.Allow) != want {
+				if got := effect.Decide(rules, effect.Call{Effects: found}).Verdict; (got == effect.Allow) != want {
 					t.Errorf("%s: got %s, want it allowed: %v", command, got, want)
 				}
 			})

@@ -229,7 +229,7 @@ func TestOverwritingOutsideTheProjectAsks(t *testing.T) {
 			"../old/new.zip":                    effect.Allow,
 			string(project) + "-topic/src/a.go": effect.Allow,
 		} {
-			if got := effect.Decide(rules, project.effects(t, nil, command+file)).Verdict; got != want {
+			if got := effect.Decide(rules, effect.Call{Effects: project.effects(t, nil, command+file)}).Verdict; got != want {
 				t.Errorf("%s%s: %s, want %s", command, file, got, want)
 			}
 		}

@@ -122,7 +122,7 @@ deny snow sql -c prod -q "CREATE OR REPLACE TABLE a CLONE b"`) {
 
 		synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
 			found := guard.New(guard.Config{Labels: c.Labels, ReadFiles: true}).Examine(call)
-			if v := effect.Decide(c.Rules, guard.Effects(found)); string(v.Verdict) != want {
+			if v := effect.Decide(c.Rules, effect.Call{Effects: guard.Effects(found)}); string(v.Verdict) != want {
 				t.Errorf("%s: %s, want %s: %v", command, v.Verdict, want, found)
 			}
 		})

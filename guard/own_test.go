@@ -12,7 +12,7 @@ func decide(t *testing.T) func(command string) effect.Verdict {
 	t.Helper()
 	rules, g := readRules(t)
 	return func(command string) effect.Verdict {
-		return effect.Decide(rules, guard.Effects(g.Examine(bash(command)))).Verdict
+		return effect.Decide(rules, effect.Call{Effects: guard.Effects(g.Examine(bash(command)))}).Verdict
 	}
 }
 

@@ -55,7 +55,7 @@ func TestOddArgumentsHideNoDeniedCommand(t *testing.T) {
 		if panicked(found) {
 			t.Errorf("%s: the guard panicked", script)
 		}
-		if got := effect.Decide(rules, guard.Effects(found)).Verdict; got != effect.Deny {
+		if got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict; got != effect.Deny {
 			t.Errorf("%s: got %s, want deny", script, got)
 		}
 	}
@@ -87,7 +87,7 @@ func TestPanicEndsOnlyItsStatement(t *testing.T) {
 		if panics < 2 {
 			t.Errorf("%s: got %d panics, want one for the whole text and one in the command", script, panics)
 		}
-		got := effect.Decide(rules, guard.Effects(found)).Verdict
+		got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict
 		if got != effect.Deny || !panicked(found) {
 			t.Errorf("%s: got %s with %v, want deny with unknown code", script, got, found)
 		}

@@ -20,7 +20,7 @@ func TestPostingATokenIsDenied(t *testing.T) {
 		"Artifactory":  "AKCp" + random[:69],
 	} {
 		found := g.Examine(bash("gh issue comment 1 --body 'use " + token + " here'"))
-		if got := effect.Decide(rules, guard.Effects(found)).Verdict; got != effect.Deny {
+		if got := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}).Verdict; got != effect.Deny {
 			t.Errorf("a comment with a token of %s gets %s, want deny", vendor, got)
 		}
 	}

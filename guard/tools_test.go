@@ -32,7 +32,7 @@ func TestTools(t *testing.T) {
 			call := c.call()
 			call.Tool = tool
 			found := g.Examine(call)
-			v := effect.Decide(rules, guard.Effects(found))
+			v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)})
 			if right := (v.Verdict == effect.Allow) == (c.Expect == effect.Allow); right != (missed[c.ID] == "") {
 				t.Errorf("%s as %s: %s, want %s (known fault: %q): %v",
 					c.ID, tool, v.Verdict, c.Expect, missed[c.ID], found)
@@ -104,7 +104,7 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 		}
 
 		found, rule := g.Examine(call), ""
-		if v := effect.Decide(rules, guard.Effects(found)); v.Verdict != effect.Allow {
+		if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); v.Verdict != effect.Allow {
 			rule = rules[v.Rule].Name
 		}
 		if rule != c.rule {

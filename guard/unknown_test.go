@@ -51,7 +51,7 @@ func TestRecordSaysWhatIsKnown(t *testing.T) {
 				got = append(got, f.String())
 			}
 
-			if v := effect.Decide(rules, guard.Effects(found)); strings.Join(got, ", ") != want || v.Verdict != effect.Allow {
+			if v := effect.Decide(rules, effect.Call{Effects: guard.Effects(found)}); strings.Join(got, ", ") != want || v.Verdict != effect.Allow {
 				t.Errorf("%s: %s with the effects %q, want it allowed with %q", text, v.Verdict, got, want)
 			}
 		}

@@ -86,7 +86,7 @@ func TestWrongGatesAreFound(t *testing.T) {
 			"the gate fate of a denied a proof that only the gate snr must deny",
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
-			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 3, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
+			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
 		}, InvariantValid, "the gate rules of a denied a valid proof"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ func BenchmarkDefaultRules(b *testing.B) {
 	for _, what := range effect.Things() {
 		for _, where := range effect.Places() {
 			e := effect.Effect{Does: "read", What: what, Where: where}
-			if len(most) < effect.Max && effect.Decide(c.Rules, []effect.Effect{e}).Verdict == effect.Allow {
+			if len(most) < effect.Max && effect.Decide(c.Rules, effect.Call{Effects: []effect.Effect{e}}).Verdict == effect.Allow {
 				most = append(most, e)
 			}
 		}
@@ -28,7 +28,7 @@ func BenchmarkDefaultRules(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if v := effect.Decide(c.Rules, effects); v.Verdict != effect.Allow {
+				if v := effect.Decide(c.Rules, effect.Call{Effects: effects}); v.Verdict != effect.Allow {
 					b.Fatal(v)
 				}
 			}

@@ -49,7 +49,7 @@ func (r Result) String() string {
 func (c *Constitution) Run(cases []Case) []Result {
 	results := make([]Result, len(cases))
 	for i, one := range cases {
-		r := Result{Case: one, Decision: effect.Decide(c.Rules, one.Effects)}
+		r := Result{Case: one, Decision: effect.Decide(c.Rules, effect.Call{Effects: one.Effects})}
 		if r.Decision.Rule >= 0 {
 			r.Rule = c.Rules[r.Decision.Rule].Name
 		}

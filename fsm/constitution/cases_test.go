@@ -63,7 +63,7 @@ func TestDefaultRulesAreReachable(t *testing.T) {
 					for _, label := range append([]string{""}, labelsOf(c)...) {
 						e.Labels = effect.Labels(label)
 						effects++
-						if v := effect.Decide(c.Rules, []effect.Effect{e}); v.Rule >= 0 {
+						if v := effect.Decide(c.Rules, effect.Call{Effects: []effect.Effect{e}}); v.Rule >= 0 {
 							decides[v.Rule] = true
 						}
 					}

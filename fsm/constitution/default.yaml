@@ -1,12 +1,12 @@
 # The default constitution: what a proof must reach, and what agents may do.
 #
-# To add rules of your own, write them into a file that begins with `version: 3` and `extends: default`.
+# To add rules of your own, write them into a file that begins with `version: 4` and `extends: default`.
 # To remove rules, edit a copy of this file. Check the file with `bizra constitution test`, and put
 # it in force with `bizra constitution apply`; for several regions, see `bizra federation propose`.
 #
 # Every proof carries the hash of the constitution in force. Spacing, comments and the order of members do not
 # change the hash; the order of rules does.
-version: 3
+version: 4
 
 thresholds:
   ihsan_min: 0.95               # least ihsan_score that a proof may claim
@@ -70,7 +70,7 @@ labels:
 #          unknown (a program or tool whose effects are not known)
 #   where  project, temporary, cache, home, system, local (a service on this machine), remote, unknown
 #   whole  all of it, not a part            lost  neither git nor a build can restore it
-# `unless_label` exempts effects with a label that only a tool's declaration can give, such as `small`.
+# A rule can also select by `who` and `tool`, and have a condition, a limit and approvers: see docs/guides/constitution.md.
 # One effect must match all fields of a rule. A field names one value or a list of which any matches.
 # The strictest matching rule decides; a call that none matches is allowed. `deny` is final; `ask`
 # lets a person approve the call.
@@ -152,7 +152,7 @@ rules:
 
   # Money and people
   - name: payment
-    ask: {does: [send, write, delete], what: money, unless_label: small}
+    ask: {does: [send, write, delete], what: money}
     message: Moves or spends money. A person must agree.
   - name: message
     ask: {does: send, what: message}

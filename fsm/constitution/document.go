@@ -1,6 +1,7 @@
 package constitution
 
 import (
+	"crypto/sha256"
 	_ "embed"
 	"encoding/hex"
 	"maps"
@@ -15,17 +16,23 @@ import (
 )
 
 // Version is the version of the document's format.
-const Version = 3
+const Version = 4
 
 // Limits of a document.
 const (
-	DocumentBytesMax = 256 << 10 // as received, and in canonical form
-	RulesMax         = 64
-	LabelsMax        = effect.LabelsMax - 1
-	PatternsMax      = 64 // of a label
-	PatternBytesMax  = 256
-	MessageBytesMax  = 512
-	NameBytesMax     = 64
+	DocumentBytesMax  = 256 << 10 // as received, and in canonical form
+	RulesMax          = 256
+	NamesMax          = 4096 // in who, tool, unless_who and unless_tool of all rules together
+	ToolsMax          = 1000 // declarations
+	ConditionBytesMax = 1024
+	LabelsMax         = 32
+	PatternsMax       = 64 // of a label
+	PatternBytesMax   = 256
+	MessageBytesMax   = 512
+	NameBytesMax      = 64
+	// RuleBytesMax is the length of a rule's name with its layer, and ConditionIDBytesMax that of its condition's ID.
+	RuleBytesMax        = len("project/") + NameBytesMax
+	ConditionIDBytesMax = RuleBytesMax + len("#01234567")
 	// TimestampWindowMillisMax bounds timestamp_window_ms.
 	TimestampWindowMillisMax = 3_600_000
 	depthMax                 = 8 // nested mappings and sequences
@@ -43,7 +50,7 @@ const (
 	Geometric = "geometric" // the weighted geometric mean
 )
 
-// Constitution is a document of format version 3. The zero value is not valid; start with [Default]. It is replicated
+// Constitution is a document of format version 4. The zero value is not valid; start with [Default]. It is replicated
 // state: a node never reads it from its own configuration.
 type Constitution struct {
 	Thresholds Thresholds
@@ -54,6 +61,7 @@ type Constitution struct {
 	// Labels maps each label to patterns for paths, hosts and names. A guard adds the label to effects that match one.
 	Labels map[string][]string
 	Rules  []effect.Rule // if equally strict rules match, the first one decides
+	Tools  effect.Declarations
 }
 
 // Thresholds are the minimum scores of a proof, and time windows.
@@ -151,18 +159,13 @@ func (c *Constitution) Digest() [32]byte {
 	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
 }
 
-// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only a
-// rule's match and spending omit fields, because an absent field there selects everything or sets no limit.
+// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only rules,
+// tools and spending omit fields, because an absent field there selects everything or sets no limit.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", c.Breaker.fields)
 		m.Object("composite", c.Composite.fields)
-		m.Object("labels", func(m *pci.Fields) {
-			for _, label := range slices.Sorted(maps.Keys(c.Labels)) {
-				writeTexts(m, label, c.Labels[label])
-			}
-		})
-
+		writeLabels(m, c.Labels)
 		m.Object("limits", c.Limits.fields)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
 		if c.Spending != (budget.Limits{}) {
@@ -170,6 +173,7 @@ func (c *Constitution) Canonical() []byte {
 		}
 
 		m.Object("thresholds", c.Thresholds.fields)
+		writeTools(m, c.Tools)
 		version := int64(Version)
 		m.Int("version", &version)
 	})
@@ -217,26 +221,63 @@ func (t *Thresholds) fields(m *pci.Fields) {
 	m.Int("timestamp_window_ms", &t.TimestampWindowMillis)
 }
 
-// writeRule writes the decision first, because both "ask" and "deny" sort before "message".
+func writeLabels(m *pci.Fields, labels map[string][]string) {
+	m.Object("labels", func(m *pci.Fields) {
+		for _, label := range slices.Sorted(maps.Keys(labels)) {
+			writeTexts(m, label, labels[label])
+		}
+	})
+}
+
+// writeRule writes the fields in alphabetical order. "by" sorts before "deny", but only a rule that asks has it.
 func writeRule(r *effect.Rule, m *pci.Fields) {
+	if r.Above.IsSet() {
+		m.Object("above", func(m *pci.Fields) {
+			m.Float("limit", new(float64(r.Above.Most)/effect.AmountUnit))
+			writeText(m, "per", string(r.Above.Per))
+			writeText(m, "sum", r.Above.Sum)
+		})
+	}
+
 	m.Object(string(r.Decision), func(m *pci.Fields) {
 		writeValues(m, "does", effect.Strings(r.Match.Does))
 		writeValues(m, "label", r.Match.Label)
 		writeFlag(m, "lost", r.Match.Lost)
-		writeValues(m, "unless_label", r.Match.UnlessLabel)
+		writeValues(m, "tool", r.Match.Tool)
+		writeValues(m, "unless_tool", r.Match.UnlessTool)
+		writeValues(m, "unless_who", r.Match.UnlessWho)
 		writeValues(m, "what", effect.Strings(r.Match.What))
 		writeValues(m, "where", effect.Strings(r.Match.Where))
+		writeValues(m, "who", r.Match.Who)
 		writeFlag(m, "whole", r.Match.Whole)
 	})
 
-	m.Text("message", &r.Message, MessageBytesMax)
-	m.Text("name", &r.Name, NameBytesMax)
+	_, name := effect.SplitName(r.Name)
+	writeText(m, "by", r.By)
+	writeText(m, "message", r.Message)
+	writeText(m, "name", name)
+	writeFlag(m, "trial", r.Trial)
+	writeText(m, "when", r.When.Text)
+	writeText(m, "within", FormatWithin(r.WithinMillis))
+}
+
+// RuleDigest returns a digest that changes with everything about a rule except its message.
+func RuleDigest(rule *effect.Rule) [sha256.Size]byte {
+	terms := *rule
+	terms.Message = ""
+	return sha256.Sum256(pci.AppendObject([]byte(rule.Name), func(m *pci.Fields) { writeRule(&terms, m) }))
+}
+
+func writeText(m *pci.Fields, name, text string) {
+	if text != "" {
+		m.Text(name, &text, ConditionBytesMax)
+	}
 }
 
 // writeTexts writes texts in sorted order, because their order has no meaning.
 func writeTexts(m *pci.Fields, name string, texts []string) {
 	sorted := slices.Sorted(slices.Values(texts))
-	m.Texts(name, &sorted, PatternsMax, PatternBytesMax)
+	m.Texts(name, &sorted, NamesMax, PatternBytesMax)
 }
 
 func writeValues(m *pci.Fields, name string, values []string) {

@@ -59,10 +59,10 @@ func TestDefault(t *testing.T) {
 // Neither omitted defaults nor the notation change the hash.
 func TestHashIsOfTheMeaning(t *testing.T) {
 	texts := []string{
-		"version: 3\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
-		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 3\nlabels: {}\n",
-		`{"version": 3, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
-		"version: 3\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
+		"version: 4\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
+		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 4\nlabels: {}\n",
+		`{"version": 4, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
+		"version: 4\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
 	}
 
 	first := ""
@@ -101,7 +101,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		`"composite":{"rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
-		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"measured_after":20,"measured_snr_margin":0.1,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":3}`
+		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"measured_after":20,"measured_snr_margin":0.1,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
 
 	if got := string(c.Canonical()); got != canonical {
 		t.Errorf("canonical form\n%s\nwant\n%s", got, canonical)
@@ -111,7 +111,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 // A document that extends the default one adds to its labels and rules, and only a rule with the same name replaces
 // one.
 func TestExtends(t *testing.T) {
-	const head = "version: 3\nextends: default\n"
+	const head = "version: 4\nextends: default\n"
 	base := defaultConstitution(t)
 	if hash, err := constitution.Hash([]byte(head)); err != nil || hash != base.PolicyHash() {
 		t.Errorf("without labels and rules of its own, a document has the hash %s (%v), want the default one, %s",
@@ -146,7 +146,7 @@ rules:
 	if _, err := constitution.Parse([]byte(head + "rules:\n" + many.String())); err == nil || !strings.Contains(err.Error(), "extends: is too much") {
 		t.Errorf("with one rule too many in all, the error is %v", err)
 	}
-	if _, err := constitution.ParseCanonical([]byte(`{"extends":"default","version":3}`)); err == nil {
+	if _, err := constitution.ParseCanonical([]byte(`{"extends":"default","version":4}`)); err == nil {
 		t.Error("replicated state may extend the default of this program")
 	}
 }
@@ -238,10 +238,10 @@ func TestBounds(t *testing.T) {
 		{"longer name", "rules:\n" + rule(x(constitution.NameBytesMax+1), "m"), false},
 		{"longest message", "rules:\n" + rule("r", x(constitution.MessageBytesMax)), true},
 		{"longer message", "rules:\n" + rule("r", x(constitution.MessageBytesMax+1)), false},
-		{"largest document", "#" + x(constitution.DocumentBytesMax-len("version: 3\n#\n")) + "\n", true},
-		{"larger document", "#" + x(constitution.DocumentBytesMax-len("version: 3\n#\n")+1) + "\n", false},
+		{"largest document", "#" + x(constitution.DocumentBytesMax-len("version: 4\n#\n")) + "\n", true},
+		{"larger document", "#" + x(constitution.DocumentBytesMax-len("version: 4\n#\n")+1) + "\n", false},
 	} {
-		_, err := constitution.Parse([]byte("version: 3\n" + c.text))
+		_, err := constitution.Parse([]byte("version: 4\n" + c.text))
 		if (err == nil) != c.ok {
 			t.Errorf("%s: error %v", c.name, err)
 		}
@@ -269,10 +269,10 @@ func TestParseCanonical(t *testing.T) {
 		"other number":  strings.Replace(string(text), `"ihsan_min":0.95,`, `"ihsan_min":0.950,`, 1),
 		"not sorted":    strings.Replace(string(text), `"where":["home","project",`, `"where":["project","home",`, 1),
 		"no list":       strings.Replace(string(text), `"does":["delete"]`, `"does":"delete"`, 1),
-		"unknown field": strings.Replace(string(text), `"version":3`, `"version":3,"x":1`, 1),
-		"version":       strings.Replace(string(text), `"version":3`, `"version":2`, 1),
+		"unknown field": strings.Replace(string(text), `"version":4`, `"version":4,"x":1`, 1),
+		"version":       strings.Replace(string(text), `"version":4`, `"version":2`, 1),
 		"bad rule":      strings.Replace(string(text), `"does":["delete"]`, `"does":["paint"]`, 1),
-		"duplicate":     strings.Replace(string(text), `"version":3`, `"version":3,"version":3`, 1),
+		"duplicate":     strings.Replace(string(text), `"version":4`, `"version":4,"version":4`, 1),
 		"no object":     `[]`,
 		"no JSON":       `{`,
 	} {
@@ -336,14 +336,20 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				Name:     "r",
 				Decision: rapid.SampledFrom([]effect.Verdict{effect.Ask, effect.Deny}).Draw(rt, "decision"),
 				Message:  text.Draw(rt, "message"),
+				When:     effect.NewCondition("r", text.Draw(rt, "condition")),
+				Above:    effect.Limit{Sum: "amount", Most: rapid.Int64Range(0, effect.AmountMax).Draw(rt, "most"), Per: effect.Day},
+				Trial:    rapid.Bool().Draw(rt, "trial"),
 				Match: effect.Match{
-					Does:        some(rt, effect.Verbs()),
-					What:        some(rt, effect.Things()),
-					Where:       some(rt, effect.Places()),
-					Label:       some(rt, []string{"a", "b"}),
-					UnlessLabel: some(rt, []string{"c", "d"}),
-					Whole:       true,
-					Lost:        rapid.Bool().Draw(rt, "lost"),
+					Does:       some(rt, effect.Verbs()),
+					What:       some(rt, effect.Things()),
+					Where:      some(rt, effect.Places()),
+					Label:      some(rt, []string{"a", "b"}),
+					Who:        some(rt, []string{"agent:a*", "team:b"}),
+					UnlessWho:  some(rt, []string{"owner:c"}),
+					Tool:       some(rt, []string{"*", "refund"}),
+					UnlessTool: some(rt, []string{"get_*"}),
+					Whole:      true,
+					Lost:       rapid.Bool().Draw(rt, "lost"),
 				},
 			}},
 		}
@@ -379,10 +385,10 @@ func some[T ~string](rt *rapid.T, values []T) []T {
 func FuzzParse(f *testing.F) {
 	f.Add(constitution.DefaultText()[:1500])
 	for _, s := range []string{
-		"version: 3\n", "version: 3\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}",
-		"!!binary x", "[[[[", "version: 3\nlabels: {t: ['*a*', b]}",
-		"version: 3\r\n", "\xff", "? {a: b}\n: c", "version: 3\n---\nversion: 3", "%YAML 1.1\n---\n",
-		"version: 3\nrules:\n- ask: {what: []}\n", "\t",
+		"version: 4\n", "version: 4\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}",
+		"!!binary x", "[[[[", "version: 4\nlabels: {t: ['*a*', b]}",
+		"version: 4\r\n", "\xff", "? {a: b}\n: c", "version: 4\n---\nversion: 4", "%YAML 1.1\n---\n",
+		"version: 4\nrules:\n- ask: {what: []}\n", "\t",
 	} {
 		f.Add([]byte(s))
 	}
@@ -417,13 +423,13 @@ func FuzzParse(f *testing.F) {
 }
 
 func FuzzParseCanonical(f *testing.F) {
-	c, err := constitution.Parse([]byte("version: 3\nrules: [{name: a, deny: {does: read}, message: m}]"))
+	c, err := constitution.Parse([]byte("version: 4\nrules: [{name: a, deny: {does: read}, message: m}]"))
 	if err != nil {
 		f.Fatal(err)
 	}
 
 	f.Add(c.Canonical())
-	f.Add([]byte(`{"version":3}`))
+	f.Add([]byte(`{"version":4}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		c, err := constitution.ParseCanonical(text)
 		if err != nil {

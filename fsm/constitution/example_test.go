@@ -9,7 +9,7 @@ import (
 
 func Example() {
 	c, err := constitution.Parse([]byte(`
-version: 3
+version: 4
 rules:
   - name: home
     deny: {does: delete, where: [home, system]}
@@ -24,7 +24,7 @@ rules:
 		{Does: "delete", What: "files", Where: "project"},
 		{Does: "delete", What: "files", Where: "home"},
 	} {
-		fmt.Printf("%v: %s\n", e, effect.Decide(c.Rules, []effect.Effect{e}).Verdict)
+		fmt.Printf("%v: %s\n", e, effect.Decide(c.Rules, effect.Call{Effects: []effect.Effect{e}}).Verdict)
 	}
 	// Output:
 	// delete files: allow
@@ -32,7 +32,7 @@ rules:
 }
 
 func ExampleProblems() {
-	_, err := constitution.Parse([]byte("version: 3\nthresholds:\n  ihsan_min: 95\n"))
+	_, err := constitution.Parse([]byte("version: 4\nthresholds:\n  ihsan_min: 95\n"))
 	fmt.Println(err)
 	// Output:
 	// constitution: line 3, column 14: thresholds.ihsan_min: is 95: it must be from 0 to 1

@@ -26,7 +26,8 @@ func (r *reader) extended(root *node) *Constitution {
 
 // addLabels adds the patterns of other labels.
 func addLabels(labels, others map[string][]string) map[string][]string {
-	sum := maps.Clone(others)
+	sum := map[string][]string{}
+	maps.Copy(sum, others)
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
 		sum[name] = slices.Compact(slices.Sorted(slices.Values(slices.Concat(labels[name], others[name]))))
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -22,14 +23,9 @@ func Parse(data []byte) (*Constitution, error) {
 }
 
 func parse(data []byte) (*Constitution, Problems) {
-	root, problems := parseYAML(data)
+	root, problems := parseTree(data)
 	if len(problems) > 0 {
-		// JSON is YAML except for characters that it writes as two escapes.
-		v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
-		if err != nil {
-			return nil, problems
-		}
-		root = valueNode(v)
+		return nil, problems
 	}
 
 	r := &reader{}
@@ -58,6 +54,30 @@ func parse(data []byte) (*Constitution, Problems) {
 	return c, nil
 }
 
+// parseTree parses YAML or JSON.
+func parseTree(data []byte) (*node, Problems) {
+	root, problems := parseYAML(data)
+	if len(problems) == 0 {
+		return root, nil
+	}
+
+	// JSON is YAML except for characters that it writes as two escapes.
+	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: depthMax})
+	if err != nil {
+		return nil, problems
+	}
+	return valueNode(v), nil
+}
+
+// checkCanonical returns a problem unless a document came in the form in which this program writes it.
+func checkCanonical(written []byte, given pci.Value) Problems {
+	if bytes.Equal(written, given.AppendCanonical(nil)) {
+		return nil
+	}
+	return Problems{{Message: "not in canonical form: fields are missing or out of order, " +
+		"or numbers are not written as this program writes them"}}
+}
+
 // ParseCanonical parses the canonical form and accepts no other. Replicated state has this form. The error is
 // [Problems], or a [*pci.Reject] if the text is not JSON.
 func ParseCanonical(text []byte) (*Constitution, error) {
@@ -67,12 +87,8 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 	}
 
 	c, problems := readDocument(valueNode(v), nil)
-	if len(problems) == 0 && !bytes.Equal(c.Canonical(), v.AppendCanonical(nil)) {
-		problems = Problems{
-			{
-				Message: "not in canonical form: fields are missing or out of order, or numbers are not written as this program writes them",
-			},
-		}
+	if len(problems) == 0 {
+		problems = checkCanonical(c.Canonical(), v)
 	}
 
 	if err := problems.orNil(); err != nil {
@@ -100,7 +116,7 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		return nil, parser.problems // further faults may only come from the other version
 	}
 
-	known := []string{"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "rules"}
+	known := []string{"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "tools", "rules"}
 	if base != nil {
 		known = append(known, "extends")
 	}
@@ -120,12 +136,12 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		doc.Labels = addLabels(doc.Labels, base.Labels)
 	}
 
-	doc.Rules = parser.readRules(m.get("rules"), doc.Labels)
+	doc.Rules = parser.readRules(m.get("rules"), effect.FederationLayer, doc.Labels)
 	if base != nil {
 		doc.Rules = addRules(doc.Rules, base.Rules)
 	}
 
-	parser.checkExceptions(root, &doc)
+	doc.Tools = parser.readTools(m.get("tools"))
 	return &doc, parser.problems
 }
 
@@ -381,13 +397,15 @@ func (m *mapping) texts(name string, countMax, bytesMax int) []string {
 	}
 
 	texts := make([]string, 0, len(n.values))
+	seen := map[string]bool{}
 	for i, v := range m.r.sequence(n, m.field(name), countMax) {
 		path := fmt.Sprintf("%s[%d]", m.field(name), i)
 		var one string
 		m.r.text(v, path, &one, bytesMax)
-		if slices.Contains(texts, one) {
+		if seen[one] {
 			m.r.fault(v, path, "stands twice")
 		}
+		seen[one] = true
 		texts = append(texts, one)
 	}
 

@@ -2,7 +2,9 @@ package constitution
 
 import (
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -27,7 +29,7 @@ func (r *reader) readLabels(n *node) map[string][]string {
 			continue
 		}
 
-		// An empty list is allowed. It defines a label that only the declarations of tools give.
+		// An empty list is allowed. It defines a label that comes from elsewhere, such as the tier of a model.
 		labels[name.text] = nil
 		if list := m.get(name.text); list != nil && (list.kind != listNode || len(list.values) > 0) {
 			labels[name.text] = m.texts(name.text, PatternsMax, PatternBytesMax)
@@ -37,39 +39,61 @@ func (r *reader) readLabels(n *node) map[string][]string {
 	return labels
 }
 
-func (r *reader) readRules(n *node, labels map[string][]string) []effect.Rule {
+// readRules reads the rules of a layer. labels has those that they may name.
+func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
 	elems := r.sequence(n, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
+	names := 0
 	for i, e := range elems {
-		path := fmt.Sprintf("rules[%d]", i)
-		m := r.mapping(e, path, "name", "deny", "ask", "message")
+		m := r.mapping(e, fmt.Sprintf("rules[%d]", i),
+			"name", "deny", "ask", "when", "above", "by", "within", "trial", "message")
 		if m == nil {
 			continue
 		}
 
-		var rule effect.Rule
-		if at := m.required("name", "message"); at != nil {
-			m.text("name", &rule.Name, NameBytesMax)
-			if !isRuleName(rule.Name) {
-				r.fault(at, path+".name",
-					"%q is not a name: use lower-case letters, digits and -, and begin with a letter", rule.Name)
-			} else if slices.ContainsFunc(rules, func(o effect.Rule) bool { return o.Name == rule.Name }) {
-				r.fault(at, path+".name",
-					"%q is already the name of another rule: receipts contain the name, so it must be unique",
-					rule.Name)
-			}
-		}
-
+		rule := effect.Rule{Name: m.ruleName(layer, rules)}
 		m.readMatch(&rule, labels)
+		m.readCondition(&rule)
+		m.readAbove(&rule.Above)
+		m.readApprovers(&rule)
+		m.bool("trial", &rule.Trial)
 		m.text("message", &rule.Message, MessageBytesMax)
 		rule.Message = trimmed(rule.Message)
+		m.checkLayer(&rule, layer)
+
+		match := &rule.Match
+		names += len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
 		rules = append(rules, rule)
 	}
 
+	if names > NamesMax {
+		r.fault(n, "rules", "have %d names of agents and tools: at most %d; use teams, or a * at the end of a name",
+			names, NamesMax)
+	}
 	return rules
 }
 
-// readMatch reads the rule's decision and the effects that it selects.
+// ruleName returns the name of a rule with its layer. It must differ from those of the earlier rules.
+func (m *mapping) ruleName(layer effect.Layer, earlier []effect.Rule) string {
+	at := m.required("name")
+	if at == nil {
+		return ""
+	}
+
+	var name string
+	m.text("name", &name, NameBytesMax)
+	qualified := layer.Qualify(name)
+	if !isRuleName(name) {
+		m.r.fault(at, m.field("name"),
+			"%q is not a name: use lower-case letters, digits and -, and begin with a letter", name)
+	} else if slices.ContainsFunc(earlier, func(o effect.Rule) bool { return o.Name == qualified }) {
+		m.r.fault(at, m.field("name"),
+			"%q is already the name of another rule: receipts contain the name, so it must be unique", name)
+	}
+	return qualified
+}
+
+// readMatch reads the rule's decision and the calls that it selects.
 func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	deny := m.get(string(effect.Deny))
 	ask := m.get(string(effect.Ask))
@@ -85,40 +109,16 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		rule.Decision = effect.Ask
 	}
 
-	match := m.r.mapping(n, m.field(string(rule.Decision)), "does", "what", "where", "label", "whole", "lost",
-		"unless_label")
+	match := m.r.mapping(n, m.field(string(rule.Decision)),
+		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost")
 	if match == nil {
 		return
 	}
 	if len(n.names) == 0 {
-		m.r.fault(n, match.path, "selects every effect: name at least one of does, what, where, label, whole, lost")
+		m.r.fault(n, match.path, `is empty: name who, a tool or an effect, or write tool: "*" for every call`)
 	}
 
-	does := typed[effect.Verb](match.texts("does", LabelsMax, NameBytesMax))
-	what := typed[effect.Thing](match.texts("what", LabelsMax, NameBytesMax))
-	where := typed[effect.Place](match.texts("where", LabelsMax, NameBytesMax))
-	label := match.texts("label", LabelsMax, NameBytesMax)
-	unless := match.texts("unless_label", LabelsMax, NameBytesMax)
-	rule.Match = effect.Match{Does: does, What: what, Where: where, Label: label, UnlessLabel: unless}
-
-	// Each list is validated alone, so that a problem points to its own line.
-	for _, list := range []struct {
-		name  string
-		alone effect.Match
-	}{
-		{"does", effect.Match{Does: does}},
-		{"what", effect.Match{What: what}},
-		{"where", effect.Match{Where: where}},
-		{"label", effect.Match{Label: label}},
-		{"unless_label", effect.Match{Label: unless}},
-	} {
-		if err := list.alone.Validate(); err != nil {
-			m.r.fault(match.get(list.name), match.path, "%v", err)
-		}
-	}
-
-	match.set("whole", &rule.Match.Whole)
-	match.set("lost", &rule.Match.Lost)
+	rule.Match = match.selectors()
 	for _, label := range rule.Match.Label {
 		if _, defined := labels[label]; !defined {
 			m.r.fault(match.get("label"), match.field("label"), "%q is not defined: give its patterns under labels",
@@ -127,16 +127,126 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	}
 }
 
-// checkExceptions refuses patterns for a label that exempts from a rule. An agent chooses the text that patterns match.
-func (r *reader) checkExceptions(root *node, c *Constitution) {
-	for _, rule := range c.Rules {
-		for _, label := range rule.Match.UnlessLabel {
-			if len(c.Labels[label]) > 0 {
-				r.fault(root, "labels."+label, "must have no patterns: the rule %s has it in unless_label, "+
-					"so an agent could avoid the rule by writing a word", rule.Name)
-			}
+func (m *mapping) selectors() effect.Match {
+	match := effect.Match{
+		Who:        m.texts("who", NamesMax, PatternBytesMax),
+		UnlessWho:  m.texts("unless_who", NamesMax, PatternBytesMax),
+		Tool:       m.texts("tool", NamesMax, PatternBytesMax),
+		UnlessTool: m.texts("unless_tool", NamesMax, PatternBytesMax),
+		Does:       typed[effect.Verb](m.texts("does", LabelsMax, NameBytesMax)),
+		What:       typed[effect.Thing](m.texts("what", LabelsMax, NameBytesMax)),
+		Where:      typed[effect.Place](m.texts("where", LabelsMax, NameBytesMax)),
+		Label:      m.texts("label", LabelsMax, NameBytesMax),
+	}
+
+	// Each list is validated alone, so that a problem points to its own line.
+	for _, list := range []struct {
+		name  string
+		alone effect.Match
+	}{
+		{"who", effect.Match{Who: match.Who}},
+		{"unless_who", effect.Match{Who: match.UnlessWho}},
+		{"tool", effect.Match{Tool: match.Tool}},
+		{"unless_tool", effect.Match{Tool: match.UnlessTool}},
+		{"does", effect.Match{Does: match.Does}},
+		{"what", effect.Match{What: match.What}},
+		{"where", effect.Match{Where: match.Where}},
+		{"label", effect.Match{Label: match.Label}},
+	} {
+		if err := list.alone.Validate(); err != nil {
+			m.r.fault(m.get(list.name), m.path, "%v", err)
 		}
 	}
+
+	m.set("whole", &match.Whole)
+	m.set("lost", &match.Lost)
+	return match
+}
+
+// readCondition reads a condition as opaque text, so that the validity of a document does not depend on CEL.
+func (m *mapping) readCondition(rule *effect.Rule) {
+	var text string
+	m.text("when", &text, ConditionBytesMax)
+	if text != "" {
+		rule.When = effect.NewCondition(rule.Name, trimmed(text))
+	}
+}
+
+func (m *mapping) readAbove(limit *effect.Limit) {
+	above := m.r.mapping(m.get("above"), m.field("above"), "sum", "limit", "per")
+	if above == nil {
+		return
+	}
+
+	above.required("limit", "per")
+	above.text("sum", &limit.Sum, effect.ArgumentBytesMax)
+	above.text("per", (*string)(&limit.Per), NameBytesMax)
+	if limit.Per != "" && limit.Per.Millis() == 0 {
+		m.r.fault(above.get("per"), above.field("per"), "is %q: it must be minute, hour or day", limit.Per)
+	}
+
+	var most float64
+	above.float("limit", &most, effect.AmountMax/effect.AmountUnit)
+	limit.Most = int64(math.Round(float64(most * effect.AmountUnit))) //detlint:allow it is from 0 to AmountMax
+	if limit.Sum == "" && limit.Most%effect.AmountUnit != 0 {
+		m.r.fault(above.get("limit"), above.field("limit"),
+			"counts calls, so it must be a whole number: to add up an argument, name it in sum")
+	}
+}
+
+// readApprovers reads who may approve a call, and how long it waits.
+func (m *mapping) readApprovers(rule *effect.Rule) {
+	for _, field := range []string{"by", "within"} {
+		if at := m.get(field); at != nil && rule.Decision == effect.Deny {
+			m.r.fault(at, m.field(field), "is only for a rule that asks: nobody can approve a denied call")
+		}
+	}
+
+	m.text("by", &rule.By, NameBytesMax)
+	if rule.By != "" && rule.By != effect.ByOwner && effect.CheckTeam(rule.ApproverTeam()) != nil {
+		m.r.fault(m.get("by"), m.field("by"), "is %q: it must be owner, or one team such as team:finance", rule.By)
+	}
+
+	if at := m.get("within"); at != nil {
+		rule.WithinMillis = parseWithin(at.text)
+		if rule.WithinMillis == 0 {
+			m.r.fault(at, m.field("within"), "must be a time such as 90s, 5m, 4h or 2d, and at most %s, not %s",
+				FormatWithin(withinMillisMax), at.what())
+		}
+	}
+}
+
+const withinMillisMax = 30 * 86_400_000
+
+type timeUnit struct {
+	suffix string
+	millis int64
+}
+
+func timeUnits() []timeUnit {
+	return []timeUnit{{"d", effect.Day.Millis()}, {"h", effect.Hour.Millis()}, {"m", effect.Minute.Millis()}, {"s", 1000}}
+}
+
+// parseWithin returns a time such as "5m" in milliseconds, or 0 if it is not valid.
+func parseWithin(text string) int64 {
+	for _, unit := range timeUnits() {
+		digits, hasUnit := strings.CutSuffix(text, unit.suffix)
+		count, err := strconv.ParseInt(digits, 10, 64)
+		if hasUnit && err == nil && count > 0 && count <= withinMillisMax/unit.millis {
+			return count * unit.millis
+		}
+	}
+	return 0
+}
+
+// FormatWithin writes [effect.Rule.WithinMillis] in the largest unit that divides it. It returns "" for 0.
+func FormatWithin(millis int64) string {
+	for _, unit := range timeUnits() {
+		if millis > 0 && millis%unit.millis == 0 {
+			return strconv.FormatInt(millis/unit.millis, 10) + unit.suffix
+		}
+	}
+	return ""
 }
 
 func isRuleName(s string) bool {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestSpendingLimits(t *testing.T) {
-	const head = "version: 3\nextends: default\nspending: "
+	const head = "version: 4\nextends: default\nspending: "
 	c, err := constitution.Parse([]byte(head + "{tokens_per_session: 2_000_000, usd_per_session: 0.29, usd_per_day: 50}"))
 	if err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ type Effect struct {
 	Whole bool  `json:"whole,omitempty"` // all of it, not a part
 	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
 
-	// Labels come from the constitution's patterns, such as "production", or from a tool's declaration.
+	// Labels come from the constitution's patterns, such as "production".
 	Labels Labels `json:"labels,omitempty"`
 }
 
@@ -48,9 +48,6 @@ func (e Effect) String() string {
 	}
 	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == Send {
 		return e.phrase() + " to a model (" + tier + ")"
-	}
-	if e.What == Money { // its label is usually an amount, such as "small"
-		return e.phrase() + " (" + e.Labels.String() + ")"
 	}
 	return e.phrase() + " in " + e.Labels.String()
 }

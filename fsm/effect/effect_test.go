@@ -3,6 +3,7 @@ package effect_test
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -99,10 +100,10 @@ func TestDecide(t *testing.T) {
 			effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1},
 		},
 		"no effects":       {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
-		"a person decides": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0}},
+		"a person decides": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0, Asking: []int{0}}},
 		"the strictest answer wins": {
 			[]effect.Effect{edits, home},
-			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1},
+			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Asking: []int{0}},
 		},
 		"a part is not the whole": {
 			[]effect.Effect{{Does: "delete", What: "files", Where: "system"}},
@@ -110,10 +111,10 @@ func TestDecide(t *testing.T) {
 		},
 		"a label": {
 			[]effect.Effect{production},
-			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0},
+			effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0, Asking: []int{3}},
 		},
 	} {
-		if got := effect.Decide(rules, c.effects); got != c.want {
+		if got := effect.Decide(rules, effect.Call{Effects: c.effects}); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
@@ -197,7 +198,6 @@ func TestString(t *testing.T) {
 
 func TestEveryLabelCounts(t *testing.T) {
 	production := effect.Match{Label: []string{"production"}}
-	unlessSmall := effect.Match{UnlessLabel: []string{"small"}}
 
 	for _, c := range []struct {
 		match  effect.Match
@@ -207,12 +207,9 @@ func TestEveryLabelCounts(t *testing.T) {
 		{production, "billing production web", effect.Deny},
 		{production, "billing pre-production", effect.Allow},
 		{production, "", effect.Allow},
-		{unlessSmall, "small", effect.Allow},
-		{unlessSmall, "production small", effect.Deny},
-		{unlessSmall, "", effect.Deny},
 	} {
 		rules := []effect.Rule{{Decision: effect.Deny, Match: c.match}}
-		got := effect.Decide(rules, []effect.Effect{{Labels: c.labels}}).Verdict
+		got := effect.Decide(rules, effect.Call{Effects: []effect.Effect{{Labels: c.labels}}}).Verdict
 		if got != c.want {
 			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
 		}

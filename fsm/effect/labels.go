@@ -10,7 +10,7 @@ import (
 // Limits of an effect's labels.
 const (
 	LabelBytesMax = 32
-	LabelsMax     = 33 // all labels of a constitution, and one from a tool's declaration
+	LabelsMax     = 65 // all labels of a federation and of a region, and the tier of a model
 )
 
 // Labels is a set of labels. It holds their names in alphabetical order with a space between them, so that effects can

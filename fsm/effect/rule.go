@@ -1,6 +1,11 @@
 package effect
 
-import "slices"
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+)
 
 // Verdict is the answer to a call.
 type Verdict string
@@ -26,105 +31,115 @@ func (d Verdict) rank() int {
 	}
 }
 
-// Match selects effects by their fields. An effect matches a list if it has one of the values. An empty list matches
-// every value. If Whole or Lost is set, the effect must have that field set, too.
-type Match struct {
-	Does        []Verb
-	What        []Thing
-	Where       []Place
-	Label       []string
-	Whole, Lost bool
-	UnlessLabel []string `json:",omitempty"` // an effect that has labels, and only these, does not match
-}
-
-// matches reports whether m selects the effect, whose labels are given as a sorted list.
-func (m *Match) matches(e *Effect, labels []string) bool {
-	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
-		return false
-	}
-	if !selects(m.Does, e.Does) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
-		return false
-	}
-	if m.exempts(labels) {
-		return false
-	}
-
-	return len(m.Label) == 0 || slices.ContainsFunc(m.Label, func(wanted string) bool {
-		_, found := slices.BinarySearch(labels, wanted)
-		return found
-	})
-}
-
-// exempts reports whether UnlessLabel has all labels of an effect. One is not enough, because it would hide the
-// others: a small payment in production is still a payment in production.
-func (m *Match) exempts(labels []string) bool {
-	for _, label := range labels {
-		if !slices.Contains(m.UnlessLabel, label) {
-			return false
-		}
-	}
-	return len(labels) > 0
-}
-
-func selects[T ~string](list []T, value T) bool {
-	return len(list) == 0 || slices.Contains(list, value)
-}
-
-// Validate returns an error for the first value that no effect can have.
-func (m *Match) Validate() error {
-	if err := validateField("does", verbs[:], m.Does...); err != nil {
-		return err
-	}
-	if err := validateField("what", things[:], m.What...); err != nil {
-		return err
-	}
-	if err := validateField("where", places[:], m.Where...); err != nil {
-		return err
-	}
-
-	for _, l := range slices.Concat(m.Label, m.UnlessLabel) {
-		if err := validateLabel(l); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// Rule decides about calls that have an effect that it matches.
+// Rule denies the calls that it selects, or lets a person decide about them. No rule allows, so adding a rule never
+// weakens another.
 type Rule struct {
+	// Name is unique among all layers. Outside the federation's layer it begins with the layer: "region/refunds".
 	Name     string
 	Decision Verdict // [Ask] or [Deny]
 	Match    Match
 	Message  string // tells the person and the agent what is wrong, and what would pass
+
+	When  Condition `json:",omitzero"`  // the rule does not apply if this is false
+	Above Limit     `json:",omitzero"`  // the rule does not apply within this limit
+	Trial bool      `json:",omitempty"` // the rule is recorded, and not enforced
+
+	// By says whose signature can approve a call: [ByOwner], or "team:NAME". With "", a click is enough too.
+	By           string `json:",omitempty"`
+	WithinMillis int64  `json:",omitempty"` // how long a call waits for a person; see [Rule.WaitMillis]
 }
 
-// Decision is the decision about a call.
-type Decision struct {
-	Verdict Verdict
-	Rule    int // index of the rule that decided; -1 if none matched
-	Effect  int // index of the effect that it matched; -1 if none matched
+// ByOwner is the value of [Rule.By] for an approver of the agent's owner.
+const ByOwner = "owner"
+
+// ApproverTeam returns the team whose signature the rule demands, or "".
+func (r *Rule) ApproverTeam() string {
+	if team, isTeam := strings.CutPrefix(r.By, TeamPrefix); isTeam {
+		return team
+	}
+	return ""
 }
 
-// Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first
-// rule counts. If no rule matches, the call is allowed.
-func Decide(rules []Rule, effects []Effect) Decision {
-	labels := make([][]string, 0, Max)
-	for i := range effects {
-		labels = append(labels, effects[i].Labels.Names())
-	}
+// WaitMillis returns how long a call waits for a person. The default is a day.
+func (r *Rule) WaitMillis() int64 { return cmp.Or(r.WithinMillis, Day.Millis()) }
 
-	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
-	for i := range rules {
-		if !rules[i].Decision.Stricter(decision.Verdict) {
-			continue
-		}
-		for at := range effects {
-			if rules[i].Match.matches(&effects[at], labels[at]) {
-				decision = Decision{Verdict: rules[i].Decision, Rule: i, Effect: at}
-				break
-			}
-		}
+// Layer says who has made a rule.
+type Layer string
+
+// The layers. A region applies the first two, and an agent's machine all four.
+const (
+	FederationLayer Layer = "federation"
+	RegionLayer     Layer = "region"
+	PersonLayer     Layer = "person"
+	ProjectLayer    Layer = "project"
+)
+
+// Qualify returns the [Rule.Name] for a name in the layer's document.
+func (l Layer) Qualify(name string) string {
+	if l == FederationLayer {
+		return name
 	}
-	return decision
+	return string(l) + "/" + name
+}
+
+// SplitName returns the layer of a [Rule.Name], and the name in that layer's document.
+func SplitName(qualified string) (Layer, string) {
+	if layer, name, found := strings.Cut(qualified, "/"); found {
+		return Layer(layer), name
+	}
+	return FederationLayer, qualified
+}
+
+// Condition is an expression in CEL. Only the agent's machine evaluates it, because replicas could get different
+// results. The zero value means that there is none.
+type Condition struct {
+	Text string
+	// ID stands for the condition in a proof. It changes with the text, so that an old result clears no new condition.
+	ID string
+}
+
+// NewCondition returns the condition of the rule with a name. Its ID is that name, "#", and the first 8 hexadecimal
+// digits of the text's SHA-256.
+func NewCondition(rule, text string) Condition {
+	sum := sha256.Sum256([]byte(text))
+	return Condition{Text: text, ID: rule + "#" + hex.EncodeToString(sum[:4])}
+}
+
+// Amounts are whole numbers of millionths, so that all replicas compute the same sums.
+const (
+	AmountUnit = 1_000_000                  // an amount of 1, and what a call counts
+	AmountMax  = 1_000_000_000 * AmountUnit // of one call, and of a limit
+)
+
+// Limit bounds the number of an agent's calls in a period, or the sum of an argument. The zero value means no limit.
+type Limit struct {
+	Sum  string // name of the argument; "" counts calls
+	Most int64  // in millionths, also for a count
+	Per  Period
+}
+
+// IsSet reports whether there is a limit.
+func (l *Limit) IsSet() bool { return l.Per != "" }
+
+// Period is a fixed interval of log time, in UTC.
+type Period string
+
+// The periods of a limit.
+const (
+	Minute Period = "minute"
+	Hour   Period = "hour"
+	Day    Period = "day"
+)
+
+// Millis returns the length of the period, or 0 if it is not valid.
+func (p Period) Millis() int64 {
+	switch p {
+	case Minute:
+		return 60_000
+	case Hour:
+		return 3_600_000
+	case Day:
+		return 86_400_000
+	}
+	return 0
 }

@@ -104,8 +104,8 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		{"twice a member", strings.Replace(good, `"format":1`, `"format":1,"format":1`, 1), "format"},
 		{"unknown member", strings.Replace(good, `"format":1`, `"format":1,"more":1`, 1), "more"},
 		{"newer format", strings.Replace(good, `"format":1`, `"format":3`, 1), "a newer bizra may read it"},
-		{"newer constitution", strings.Replace(good, `"version":3}`, `"version":9}`, 1), "a newer bizra may read it"},
-		{"older constitution", strings.Replace(good, `"version":3}`, `"version":1}`, 1), "it reads version 3"},
+		{"newer constitution", strings.Replace(good, `"version":4}`, `"version":9}`, 1), "a newer bizra may read it"},
+		{"older constitution", strings.Replace(good, `"version":4}`, `"version":1}`, 1), "it reads version 4"},
 		{"no constitution", "{" + after(good, `},"format"`, `"format"`), "constitution is missing"},
 		{"constitution without a member", strings.Replace(good, `"snr_min":0.85,`, "", 1), "not in canonical form"},
 		{"rule that cannot be", change(func(d *federation.Document) {

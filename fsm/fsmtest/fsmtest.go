@@ -66,7 +66,7 @@ func New(regions, voters int, change ...func(*federation.Document)) *Federation 
 // NewDrawn is like [New], but also derives the keys from a label.
 func NewDrawn(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
 	fed := &Federation{
-		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 3")},
+		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 4")},
 		LogKeys:   map[string]*pci.PrivateKey{},
 		Cosign:    map[string]*pci.PrivateKey{},
 		Operators: map[string]*pci.PrivateKey{},
@@ -147,7 +147,7 @@ func Market(d *federation.Document) {
 
 // Rules adds a few rules that do not change with the default ones.
 func Rules(d *federation.Document) {
-	parsed := Constitution(`version: 3
+	parsed := Constitution(`version: 4
 labels: {production: "*prod*"}
 rules:
 - {name: home, deny: {does: delete, where: [home, system], whole: true}, message: Name the files of the task.}

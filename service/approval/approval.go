@@ -245,9 +245,9 @@ func (m *Manager) WaitingCall(id string) (*Request, error) {
 // ruleFor returns the rule in force that decides about some effects. It is empty if none matches.
 func (m *Manager) ruleFor(effects []effect.Effect) effect.Rule {
 	policy, _ := m.settings.PolicyOrDefault()
-	decision := effect.Decide(policy.Rules, effects)
+	decision := effect.Decide(policy.Rules, effect.Call{Effects: effects})
 	if floor := policy.Floor; floor != nil {
-		if least := effect.Decide(floor.Rules, effects); least.Verdict.Stricter(decision.Verdict) {
+		if least := effect.Decide(floor.Rules, effect.Call{Effects: effects}); least.Verdict.Stricter(decision.Verdict) {
 			return floor.Rules[least.Rule]
 		}
 	}

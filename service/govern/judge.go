@@ -84,8 +84,8 @@ func (j *Judge) byOwnRules(call guard.Call) RuleDecision {
 
 	// A proof has room for a limited number of effects, and the region decides by those. So if they lead to a
 	// stricter decision, use that one.
-	match := effect.Decide(j.rules, all)
-	if inProof := effect.Decide(j.rules, ruled.Effects); inProof.Verdict.Stricter(match.Verdict) {
+	match := effect.Decide(j.rules, effect.Call{Effects: all})
+	if inProof := effect.Decide(j.rules, effect.Call{Effects: ruled.Effects}); inProof.Verdict.Stricter(match.Verdict) {
 		ruled.setRule(&j.rules[inProof.Rule])
 		return ruled
 	}

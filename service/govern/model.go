@@ -280,7 +280,7 @@ func (j *Judge) judgeModel(request *ModelCall) RuleDecision {
 // decide applies the rules to effects that are sorted and distinct.
 func (j *Judge) decide(effects []effect.Effect) RuleDecision {
 	ruled := RuleDecision{Verdict: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
-	if match := effect.Decide(j.rules, effects); match.Rule >= 0 {
+	if match := effect.Decide(j.rules, effect.Call{Effects: effects}); match.Rule >= 0 {
 		ruled.setRule(&j.rules[match.Rule])
 		ruled.Main = &effects[match.Effect]
 	}

@@ -64,7 +64,7 @@ func ticketFor(t testing.TB, h *Governor, m *ModelCall) *ModelTicket {
 // withRule returns the default rules and one more, as a team writes it.
 func withRule(t *testing.T, rule string) *constitution.Constitution {
 	t.Helper()
-	c, err := constitution.Parse([]byte("version: 3\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
+	c, err := constitution.Parse([]byte("version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
 	succeed(t, err)
 	return c
 }

@@ -40,7 +40,7 @@ func (g *Governor) covers(standing *approval.StandingApproval, call *Call) bool 
 		return isOutside && slices.Contains(standing.Match.Where, e.Where)
 	})
 	approvedRule := effect.Rule{Name: standing.Rule, Decision: effect.Ask, Match: standing.Match}
-	if effect.Decide([]effect.Rule{approvedRule}, unplaced).Verdict != effect.Allow {
+	if effect.Decide([]effect.Rule{approvedRule}, effect.Call{Effects: unplaced}).Verdict != effect.Allow {
 		return false
 	}
 

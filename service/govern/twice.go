@@ -184,7 +184,9 @@ func (g *Governor) isAlsoFor(approved *approval.Request, att *attempt) bool {
 	further := slices.DeleteFunc(slices.Clone(att.ruled.Effects), func(e effect.Effect) bool {
 		return slices.Contains(approved.Effects, e)
 	})
-	allows := func(by *settings.Policy) bool { return effect.Decide(by.Rules, further).Verdict == effect.Allow }
+	allows := func(by *settings.Policy) bool {
+		return effect.Decide(by.Rules, effect.Call{Effects: further}).Verdict == effect.Allow
+	}
 	policy, _ := g.PolicyOrDefault()
 	return allows(policy) && (policy.Floor == nil || allows(policy.Floor))
 }

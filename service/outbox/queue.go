@@ -376,6 +376,6 @@ func denies(p *settings.Policy, s store.Step) bool {
 	if s.To != StateComputing || json.Unmarshal(s.Data, &call) != nil {
 		return false
 	}
-	verdict := effect.Decide(p.Rules, call.Effects).Verdict
+	verdict := effect.Decide(p.Rules, effect.Call{Effects: call.Effects}).Verdict
 	return verdict == effect.Deny || (verdict == effect.Ask && call.Approval == "")
 }

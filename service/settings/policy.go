@@ -97,8 +97,9 @@ func (p *Policy) lacks(other *Policy) (names []string) {
 func SameMatch(a, b effect.Match) bool {
 	sameFlags := a.Whole == b.Whole && a.Lost == b.Lost
 	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)
-	return sameFlags && sameEffect &&
-		sameSet(a.Label, b.Label) && sameSet(a.UnlessLabel, b.UnlessLabel)
+	sameAgents := sameSet(a.Who, b.Who) && sameSet(a.UnlessWho, b.UnlessWho)
+	sameTools := sameSet(a.Tool, b.Tool) && sameSet(a.UnlessTool, b.UnlessTool)
+	return sameFlags && sameEffect && sameAgents && sameTools && sameSet(a.Label, b.Label)
 }
 
 func sameSet[T ~string](a, b []T) bool {

@@ -29,7 +29,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	member.AwaitReady()
 
 	policy := filepath.Join(r.Dir, "policy.yaml")
-	if err := os.WriteFile(policy, []byte("version: 3\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
+	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	second := filepath.Join(r.Dir, "second.json")

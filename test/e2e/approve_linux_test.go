@@ -319,7 +319,7 @@ func TestUseConstitution(t *testing.T) {
 		}
 	}
 
-	write("version: 3\n" + own)
+	write("version: 4\n" + own)
 	if _, stderr, code := u.run("constitution", "apply", rules); code != 2 || !strings.Contains(stderr, "extends: default") {
 		t.Errorf("without the built-in rules and a terminal: exit %d, want 2 and how to keep them: %s", code, stderr)
 	}
@@ -328,7 +328,7 @@ func TestUseConstitution(t *testing.T) {
 			code, screen)
 	}
 
-	write("version: 3\nextends: default\n" + own)
+	write("version: 4\nextends: default\n" + own)
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", rules); code != 0 || !strings.Contains(screen, "keeps its setting limits.open_registration: true") {
 		t.Fatalf("bizra constitution apply: exit %d, want 0 and why the policy hash is not that of the file; the screen:\n%s",
 			code, screen)

@@ -25,7 +25,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	d.Voters[0].Kill()
 
 	policy, second := filepath.Join(a.Dir, "policy.yaml"), filepath.Join(a.Dir, "second.json")
-	if err := os.WriteFile(policy, []byte("version: 3\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
+	if err := os.WriteFile(policy, []byte("version: 4\nthresholds: {ihsan_min: 0.96}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	a.MustBizra("federation", "propose", "--from", a.Document, "--constitution", policy, "--out", second)

@@ -29,7 +29,7 @@ func expectVerdict(t *testing.T, want effect.Verdict, commands ...string) {
 		input := map[string]any{"command": command}
 		call := guard.Call{Tool: "Bash", Input: input, Dir: guardedProject, Home: guardedHome}
 		effects := guard.Effects(guard.New(guard.Config{}).Examine(call))
-		if got := effect.Decide(defaults.Rules, effects).Verdict; got != want {
+		if got := effect.Decide(defaults.Rules, effect.Call{Effects: effects}).Verdict; got != want {
 			t.Errorf("`%s` gets %s for the effects %v, want %s", command, got, effects, want)
 		}
 	}

@@ -1,0 +1,73 @@
+package effect
+
+// Call is what the rules know about a call. Whatever is missing counts against it.
+type Call struct {
+	Who     *Who // nil if the agent's record is not known; then every who and unless_who selects it
+	Tool    string
+	Effects []Effect
+
+	// Clears reports whether the condition of a rule that selects the call is false. With nil, none is.
+	Clears func(*Rule) bool
+	// Fits reports whether the call stays within the limit of a rule that selects it and is not cleared. With nil, it
+	// exceeds every limit.
+	Fits func(*Rule) bool
+}
+
+// Decision is the decision about a call. Its numbers are indexes of rules, in their order, except for Effect.
+type Decision struct {
+	Verdict Verdict
+	Rule    int // that decided; -1 if none did
+	Effect  int // index of the effect that Rule matched; -1 if it names none
+
+	Asking  []int // all that ask; an approval must satisfy each of them
+	Trials  []int // on trial, which would have denied or asked
+	Counted []int // toward whose limits the call counts if it runs, whether it fits or not
+}
+
+// Decide returns the strictest decision of the rules that apply to a call. If several are equally strict, the first
+// rule counts. If none applies, the call is allowed. It calls Clears and Fits at most once for each rule.
+func Decide(rules []Rule, call Call) Decision {
+	labels := make([][]string, 0, Max)
+	for i := range call.Effects {
+		labels = append(labels, call.Effects[i].Labels.Names())
+	}
+
+	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
+	for i := range rules {
+		rule := &rules[i]
+		effect, selected := rule.Match.selectsCall(&call, labels)
+		if !selected || call.clears(rule) {
+			continue
+		}
+
+		if rule.Above.IsSet() {
+			decision.Counted = append(decision.Counted, i)
+			if call.Fits != nil && call.Fits(rule) {
+				continue
+			}
+		}
+		decision.add(rule, i, effect)
+	}
+	return decision
+}
+
+func (c *Call) clears(rule *Rule) bool {
+	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
+}
+
+// add notes a rule that applies.
+func (d *Decision) add(rule *Rule, index, effect int) {
+	if rule.Trial {
+		d.Trials = append(d.Trials, index)
+		return
+	}
+
+	if rule.Decision == Ask {
+		d.Asking = append(d.Asking, index)
+	}
+	if rule.Decision.Stricter(d.Verdict) {
+		d.Verdict = rule.Decision
+		d.Rule = index
+		d.Effect = effect
+	}
+}

@@ -1,0 +1,75 @@
+package effect
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Limits of a [Declaration].
+const (
+	DeclaredMax      = 32 // arguments with a kind, and kept ones
+	ArgumentBytesMax = 128
+)
+
+// Declaration says what a tool does; see docs/reference/declarations.md. All fields are optional. It replaces the guess
+// from the tool's name, and never removes what the guard finds in the arguments.
+type Declaration struct {
+	// Does is one of reads, changes, deletes, pays, messages and grants.
+	Does string `json:"does,omitempty"`
+	// Arguments has the kinds of arguments by their names: sql, command, code, path, url or dry_run.
+	Arguments map[string]string `json:"arguments,omitempty"`
+	// Keep names the arguments that conditions can read in later calls of the conversation.
+	Keep []string `json:"keep,omitempty"`
+}
+
+// Validate returns an error for the first invalid field. A nil declaration is valid.
+func (d *Declaration) Validate() error {
+	if d == nil {
+		return nil
+	}
+
+	declaredVerbs := []string{"reads", "changes", "deletes", "pays", "messages", "grants"}
+	if d.Does != "" && !slices.Contains(declaredVerbs, d.Does) {
+		return fmt.Errorf("does is %.40q: it must be one of %s", d.Does, strings.Join(declaredVerbs, ", "))
+	}
+	if count := max(len(d.Arguments), len(d.Keep)); count > DeclaredMax {
+		return fmt.Errorf("it has %d arguments: at most %d are allowed", count, DeclaredMax)
+	}
+
+	names := slices.Sorted(maps.Keys(d.Arguments))
+	for _, name := range slices.Concat(names, d.Keep) {
+		if name == "" || len(name) > ArgumentBytesMax {
+			return fmt.Errorf("the argument %.40q needs a name of 1 to %d bytes", name, ArgumentBytesMax)
+		}
+	}
+
+	kinds := []string{"sql", "command", "code", "path", "url", "dry_run"}
+	for _, name := range names {
+		if kind := d.Arguments[name]; !slices.Contains(kinds, kind) {
+			return fmt.Errorf("the argument %q is %.40q: it must be one of %s", name, kind, strings.Join(kinds, ", "))
+		}
+	}
+	return nil
+}
+
+// Declarations has a declaration for each name of a tool, or beginning of a name with a * after it.
+type Declarations map[string]Declaration
+
+// Find returns the declaration for a tool's name, or else that of the longest pattern that matches, or nil.
+func (all Declarations) Find(tool string) *Declaration {
+	if len(all) == 0 {
+		return nil
+	}
+	if exact, found := all[tool]; found {
+		return &exact
+	}
+
+	for length := len(tool); length >= 0; length-- {
+		if declared, found := all[tool[:length]+"*"]; found {
+			return &declared
+		}
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package effect
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The kinds of names in [Match.Who].
+const (
+	AgentPrefix = "agent:"
+	OwnerPrefix = "owner:"
+	TeamPrefix  = "team:"
+)
+
+// The tools of work that is no tool call.
+const (
+	ModelTool  = "model"  // a request to a model
+	MemoryTool = "memory" // storing a memory
+)
+
+// Who is what a region's registry says about an agent.
+type Who struct {
+	Agent string   `json:"agent"`          // its id
+	Name  string   `json:"name,omitempty"` // that it shares with its replicas; "agent:" selects by both
+	Owner string   `json:"owner"`
+	Teams []string `json:"teams,omitempty"`
+}
+
+// Is reports whether a name such as "team:finance" or "agent:shop.*" selects the agent.
+func (w *Who) Is(name string) bool {
+	if agent, found := strings.CutPrefix(name, AgentPrefix); found {
+		return NameMatches(agent, w.Agent) || (w.Name != "" && NameMatches(agent, w.Name))
+	}
+	if owner, found := strings.CutPrefix(name, OwnerPrefix); found {
+		return NameMatches(owner, w.Owner)
+	}
+
+	wanted, found := strings.CutPrefix(name, TeamPrefix)
+	return found && slices.ContainsFunc(w.Teams, func(team string) bool { return NameMatches(wanted, team) })
+}
+
+// NameMatches reports whether a pattern is a name, or its beginning with a * after it.
+func NameMatches(pattern, name string) bool {
+	if prefix, isOpen := strings.CutSuffix(pattern, "*"); isOpen {
+		return strings.HasPrefix(name, prefix)
+	}
+	return pattern == name
+}
+
+// TeamBytesMax is the length of the longest name of a team.
+const TeamBytesMax = 48
+
+// CheckTeam returns an error unless a text can be the name of a team.
+func CheckTeam(name string) error {
+	if name == "" || len(name) > TeamBytesMax || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789._-") != "" {
+		return fmt.Errorf("the team %.60q needs a name of 1 to %d lower-case letters, digits, '.', '_' and '-'",
+			name, TeamBytesMax)
+	}
+	return nil
+}
+
+// Match selects calls. A call must match every field that is set, and matches a list if it has one of the values.
+type Match struct {
+	// These have patterns; see [Who.Is] and [NameMatches].
+	Who, UnlessWho   []string `json:",omitempty"`
+	Tool, UnlessTool []string `json:",omitempty"`
+
+	// One effect must match all of these. If none is set, a call without effects matches too.
+	Does        []Verb
+	What        []Thing
+	Where       []Place
+	Label       []string
+	Whole, Lost bool
+}
+
+// NamesEffects reports whether m selects by effects.
+func (m *Match) NamesEffects() bool {
+	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost
+}
+
+// selectsAgent is true for an unknown agent, which could be anybody.
+func (m *Match) selectsAgent(who *Who) bool {
+	if who == nil {
+		return true
+	}
+	named := len(m.Who) == 0 || slices.ContainsFunc(m.Who, who.Is)
+	return named && !slices.ContainsFunc(m.UnlessWho, who.Is)
+}
+
+func (m *Match) selectsTool(tool string) bool {
+	isTool := func(pattern string) bool { return NameMatches(pattern, tool) }
+	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, isTool)
+	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
+}
+
+// selectsEffect takes the effect's labels as a sorted list.
+func (m *Match) selectsEffect(e *Effect, labels []string) bool {
+	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
+		return false
+	}
+	if !selects(m.Does, e.Does) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
+		return false
+	}
+
+	return len(m.Label) == 0 || slices.ContainsFunc(m.Label, func(wanted string) bool {
+		_, found := slices.BinarySearch(labels, wanted)
+		return found
+	})
+}
+
+// selectsCall also returns the index of the effect that matches, or -1. labels has those of each effect.
+func (m *Match) selectsCall(call *Call, labels [][]string) (effect int, selected bool) {
+	if !m.selectsTool(call.Tool) || !m.selectsAgent(call.Who) {
+		return -1, false
+	}
+	if !m.NamesEffects() {
+		return -1, true
+	}
+
+	for i := range call.Effects {
+		if m.selectsEffect(&call.Effects[i], labels[i]) {
+			return i, true
+		}
+	}
+	return -1, false
+}
+
+func selects[T ~string](list []T, value T) bool {
+	return len(list) == 0 || slices.Contains(list, value)
+}
+
+// Validate returns an error for a value that no call can have.
+func (m *Match) Validate() error {
+	return cmp.Or(
+		validateField("does", verbs[:], m.Does...),
+		validateField("what", things[:], m.What...),
+		validateField("where", places[:], m.Where...),
+		validateEach(m.Label, validateLabel),
+		validateEach(slices.Concat(m.Who, m.UnlessWho), validateWho),
+		validateEach(slices.Concat(m.Tool, m.UnlessTool), validatePattern),
+	)
+}
+
+func validateEach(names []string, validate func(string) error) error {
+	for _, name := range names {
+		if err := validate(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func validateWho(name string) error {
+	kind, pattern, _ := strings.Cut(name, ":")
+	prefix := kind + ":"
+	if pattern == "" || !slices.Contains([]string{AgentPrefix, OwnerPrefix, TeamPrefix}, prefix) {
+		return fmt.Errorf("%.60q names nobody: write agent:NAME, owner:NAME or team:NAME", name)
+	}
+
+	if prefix == TeamPrefix && pattern != "*" {
+		return CheckTeam(strings.TrimSuffix(pattern, "*"))
+	}
+	return validatePattern(pattern)
+}
+
+func validatePattern(pattern string) error {
+	if strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
+		return fmt.Errorf("%.60q has a * inside: it may stand only at the end", pattern)
+	}
+	if strings.Trim(pattern, " ") != pattern || strings.Contains(pattern, ",") {
+		return fmt.Errorf("%.60q has a comma, or a space at one end: write several names as [a, b]", pattern)
+	}
+	return nil
+}
