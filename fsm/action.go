@@ -48,6 +48,8 @@ type parsedAction struct {
 	work     work // of session.transition; memory.store has only effects and an approval
 	register Agent
 	revoke   string // agent_id
+	teams    teamChange
+	rules    *RegionRules
 	grant    approvalGrant
 	voter    voterChange
 	adopt    adoption
@@ -66,6 +68,10 @@ type parsedAction struct {
 type work struct {
 	operation   fate.Operation  // without the fields that [work.scored] sets
 	effects     []effect.Effect // nil if none were given
+	tool        string
+	cleared     []string       // IDs of the conditions that were false, sorted
+	amounts     []amount       // sorted by argument
+	asking      []*effect.Rule // set by [work.ruleDecision]
 	approval    claimedApproval
 	input       pci.Value
 	task        budget.Task
@@ -84,8 +90,8 @@ type voterChange struct {
 	replaces federation.Key
 }
 
-// ChangesRegion reports whether an action changes the federation document, or the voters or children of a region. Such
-// actions may need the signatures of several operators. op is data.op of region.voter.
+// ChangesRegion reports whether an action changes the federation document, or a region's voters, rules or children.
+// Such actions may need the signatures of several operators. op is data.op of region.voter.
 func ChangesRegion(name, op string) bool {
 	onlyMovesLeader := name == action.RegionVoter && op == VoterTransfer
 	return action.Of(name).ChangesRegion && !onlyMovesLeader
@@ -124,6 +130,10 @@ func handlerOf(name string) handler {
 		return handler{(*parsedAction).readRegister, (*Machine).applyRegister}
 	case action.AgentRevoke:
 		return handler{(*parsedAction).readRevoke, (*Machine).applyRevoke}
+	case action.AgentTeams:
+		return handler{(*parsedAction).readTeams, (*Machine).setTeams}
+	case action.RegionRules:
+		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
 	case action.TextErase:
 		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
 	case action.AccessInvite:
@@ -453,6 +463,9 @@ func (w *work) read(data *pci.Object) {
 	}
 
 	w.effects = effect.ReadList(data)
+	w.tool = data.OptionalText("tool", wordsBytesMax)
+	w.cleared = readCleared(data)
+	w.amounts = readAmounts(data)
 	w.approval = readClaimedApproval(data)
 	if data.Has("observation") {
 		w.observation = data.Float("observation")
@@ -534,6 +547,7 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	}
 
 	a.register.PublicKey = key
+	a.register.Teams = effect.ReadTeams(o)
 	a.register.Approver = o.Has("approver") && o.Bool("approver")
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
 		o.Fault("data.agent_type must be PAT or SAT")

@@ -60,6 +60,7 @@ func (m *Machine) invite(eval *evaluation) error {
 		State:         grant.Active,
 		Key:           invite.Key,
 		Owner:         invite.Owner,
+		Teams:         invite.Teams,
 		Operator:      eval.env.Sender.PublicKey,
 		ExpiresMillis: m.expiresAfter(invite.ValidMillis),
 		ExpiresLog:    eval.at.log + invite.ValidMillis,

@@ -91,22 +91,14 @@ func (p *approval) standing() bool { return p.UntilMillis == 0 }
 
 func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
 
-// covers reports whether an approval is for a call with these effects.
-func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
+// covers reports whether an approval is for some work, about which these rules ask.
+func (p *approval) covers(w *work, asking []*effect.Rule) bool {
 	if !p.standing() {
-		return p.Effects == digestOfEffects(effects)
+		return p.Effects == digestOfEffects(w.effects)
 	}
 
-	// Otherwise any step could claim the consent of the person who approved a rule.
-	if effect.Decide(rules, effect.Call{Effects: effects}).Verdict != effect.Ask {
-		return false
-	}
-
-	// The approval covers the call if no rule but the approved one objects to it.
-	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool {
-		return r.Decision == effect.Ask && constitution.RuleDigest(&r) == p.Effects
-	})
-	return effect.Decide(others, effect.Call{Effects: effects}).Verdict == effect.Allow
+	// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved it.
+	return len(asking) == 1 && constitution.RuleDigest(asking[0]) == p.Effects
 }
 
 // checkApprover checks that the sender may decide about the agent's calls.
@@ -148,14 +140,14 @@ type approvalReader struct {
 }
 
 func (m *Machine) approvalReader() approvalReader {
-	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.constitution.Rules}
+	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.policy.rules}
 }
 
 // approvalReader must not be called before genesis.
 func (v *View) approvalReader() approvalReader {
 	doc := v.doc.doc
 	region, _ := doc.Region(v.region) // the machine adopts no document without its region
-	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: doc.Constitution.Rules}
+	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: v.doc.rules}
 }
 
 // authorized reports whether the key that signed an approval could grant it now. If not, the approval is void.
@@ -217,7 +209,7 @@ func (m *Machine) grantApproval(eval *evaluation) error {
 	granted := request.approval
 	if request.rule != "" {
 		// A standing approval names a rule, and does not expire.
-		rules := m.constitution.Rules
+		rules := m.policy.rules
 		i := slices.IndexFunc(
 			rules, func(r effect.Rule) bool { return r.Name == request.rule && r.Decision == effect.Ask })
 		if i < 0 {
@@ -366,7 +358,7 @@ func (r approvalReader) usable(stored *approvals, agentID string, w *work, at mo
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalSpent)
 	case p.ended(at) || !authorized:
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalExpired)
-	case !p.covers(w.effects, r.rules):
+	case !p.covers(w, w.asking):
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return p, nil

@@ -377,7 +377,7 @@ func (r *rig) useApproval(agent *fsmtest.Sender, effects ...effect.Effect) fsm.R
 	step := agent.Sign("session.transition", computing(id, effects, "approval", callID(1)), head)
 
 	receipt := r.submit(step)[0]
-	predicted, err := fsm.JudgeStep(&r.fed.Document.Constitution, step.Payload.Data, 1, receipt.Accepted())
+	predicted, err := fsm.JudgeStep(&r.fed.Document.Constitution, nil, step.Payload.Data, 1, receipt.Accepted())
 	if err != nil {
 		r.t.Fatal(err)
 	}

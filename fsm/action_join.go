@@ -140,6 +140,7 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 		State:         grant.Active,
 		Key:           join.Key,
 		Owner:         invitation.Owner,
+		Teams:         invitation.Teams,
 		Operator:      invitation.Operator,
 		Invitation:    invitation.Name,
 		Via:           invitation.Key,
@@ -209,6 +210,8 @@ func (m *Machine) readmitAgent(holder *grant.Grant, id string) error {
 	}
 
 	agent.Admitted.Invitation = holder.Via
+	agent.Name = holder.Invitation
+	agent.Teams = holder.Teams
 	if err := m.putAgent(*agent, agent.RegisteredMillis); err != nil {
 		return err
 	}
@@ -226,7 +229,11 @@ func (a *Agent) holdsGrant() bool {
 
 func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	admitted := &Admitted{Holder: g.Key, Invitation: g.Via}
-	return Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted}
+	agent := Agent{ID: id, PublicKey: key, Type: pci.AgentPAT, Owner: g.Owner, Admitted: admitted, Teams: g.Teams}
+	if g.Role == grant.Agent {
+		agent.Name = g.Invitation
+	}
+	return agent
 }
 
 // admitAgent registers an agent that ends with a grant. The caller has checked its key.

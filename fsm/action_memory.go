@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
@@ -30,6 +31,8 @@ func (t *MemoryText) key() []byte { return stateKeyOf(stateMemoryText, string(t.
 func (a *parsedAction) readMemory(o *pci.Object) {
 	a.memory = memory.ReadStore(o)
 	a.work.effects = memory.Effects(a.memory.Scope)
+	a.work.tool = effect.MemoryTool
+	a.work.cleared = readCleared(o)
 	a.work.approval = readClaimedApproval(o)
 	a.work.approval.click = false // a click approves no memory
 }
@@ -85,6 +88,9 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 		Replaces:   sent.Replaces,
 		Version:    1,
 	}
+	if !agent.MayUseScope(sent.Scope) {
+		return refuse(pci.RejectRoleViolation, reasonMemoryTeam)
+	}
 	if sent.Until != 0 && sent.Until <= eval.at.clock {
 		return refuse(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
@@ -138,13 +144,12 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
 // An approval that the memory names must be valid even if no rule asks, see [parsedAction.usesApproval].
 func (m *Machine) judgeMemory(eval *evaluation) error {
-	w := &eval.act.work
-	ruling, reason := w.ruleDecision(m.constitution.Rules)
-	eval.out.Ruling = ruling
+	if err := m.applyRules(eval); err != nil {
+		return err
+	}
 
+	w := &eval.act.work
 	switch {
-	case reason != "":
-		return refuse(pci.RejectFateViolation, reason)
 	case !w.approval.given:
 		return nil
 	case hexOf(w.approval.call[:]) != eval.act.memory.Call():

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
@@ -146,20 +145,24 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	return &e, nil
 }
 
-// receipt returns the receipt of the entry's proof. con is the constitution in force, or nil.
-func (e *Entry) receipt(con *constitution.Constitution) Receipt {
+// receipt returns the receipt of the entry's proof. inForce may be nil.
+func (e *Entry) receipt(inForce *documentInForce) Receipt {
 	out := &e.Outcome
 	rec := Receipt{
 		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,
 		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
 		AgentID: e.Envelope.Sender.AgentID, Details: out.Details, AheadMillis: e.AheadMillis,
 	}
-	if out.Reason == reasonPolicy && con != nil {
-		rec.PolicyHash = con.PolicyHash()
+	if inForce == nil {
+		return rec
+	}
+
+	con := &inForce.doc.Constitution
+	if out.Reason == reasonPolicy {
+		rec.PolicyHash = inForce.policyHash
 	}
 
 	switch claims := &e.Envelope.Metadata; {
-	case con == nil:
 	case out.Reason == reasonSNR, out.Reason == reasonSNRMeasured:
 		rec.Claim = claims.SNRScore
 		rec.ClaimMin = claimMin(con, rec.Action)
@@ -172,8 +175,8 @@ func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 	}
 
 	// The message of a rule is known only while the constitution that judged the proof is in force.
-	if out.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
-		rec.RuleMessage = ruleMessage(con, out.Ruling)
+	if out.Ruling != nil && inForce.policyHash == e.Envelope.Payload.PolicyHash {
+		rec.RuleMessage = ruleMessage(inForce.rules, out.Ruling)
 		if rec.Action == action.MemoryStore && out.Reason == reasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
 			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."

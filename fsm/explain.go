@@ -102,7 +102,7 @@ func explainRules(r *outcome.RuleDecision, reason, message string) string {
 		verb = "requires a person's approval for"
 	}
 
-	text := fmt.Sprintf("The constitution's rule %q %s this call, because it would %v.", r.Rule, verb, r.Effect)
+	text := fmt.Sprintf("The constitution's rule %q %s this call%s.", r.Rule, verb, r.Because())
 	for _, more := range []string{message, sentence(reason)} {
 		if more != "" {
 			text += " " + more

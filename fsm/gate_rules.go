@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
@@ -45,45 +46,67 @@ func readCallID(o *pci.Object, name, text string) (call [32]byte) {
 // operationRead is the only operation_type that needs no effects.
 const operationRead = "read"
 
-// ruleDecision applies the rules to a transition. r is nil if no rule matched, and reason is "" if the rules allow it.
-// If the transition names a signed approval, the caller must check that too.
-func (a *parsedAction) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
+func readCleared(data *pci.Object) []string {
+	if !data.Has("cleared") {
+		return nil
+	}
+
+	cleared := data.Texts("cleared", 2*constitution.RulesMax, constitution.ConditionIDBytesMax)
+	slices.Sort(cleared)
+	return cleared
+}
+
+// needsRules reports whether the rules judge a transition. reason is not "" if its form denies it already.
+func (a *parsedAction) needsRules() (needed bool, reason string) {
 	w := &a.work
 	switch a.step.To {
 	case session.Computing:
 		if w.effects == nil && w.operation.Type != operationRead {
-			return nil, reasonEffects
+			return false, reasonEffects
 		}
-		return w.ruleDecision(rules)
+		return true, ""
 	case session.Suspended:
 		// It records a call that has run or was stopped. A denial could not prevent anything.
-		return nil, ""
+		return false, ""
 	default:
-		// If the step were accepted, it would look as if the rules had passed its effects or checked its approval.
-		if len(w.effects) > 0 || w.approval.given {
-			return nil, reasonEffectsState
+		// If the step were accepted, it would look as if the rules had passed its call or checked its approval.
+		if len(w.effects) > 0 || w.approval.given || w.tool != "" || len(w.amounts) > 0 {
+			return false, reasonEffectsState
 		}
-		return nil, ""
+		return false, ""
 	}
 }
 
-// ruleDecision applies the rules to the effects of a transition or a memory. The results are those of
-// [parsedAction.ruleDecision].
-func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
-	v := effect.Decide(rules, effect.Call{Effects: w.effects})
-	if v.Verdict == effect.Allow {
+// decide applies the rules to a transition or a memory.
+func (w *work) decide(rules []effect.Rule, who *effect.Who, fits func(*effect.Rule) bool) effect.Decision {
+	clears := func(rule *effect.Rule) bool {
+		_, found := slices.BinarySearch(w.cleared, rule.When.ID)
+		return found
+	}
+	return effect.Decide(rules, effect.Call{Who: who, Tool: w.tool, Effects: w.effects, Clears: clears, Fits: fits})
+}
+
+// ruleDecision returns the ruling for a decision, which is nil if no rule applies. reason is "" if the rules let the
+// work pass. If it names a signed approval, the caller must check that too.
+func (w *work) ruleDecision(rules []effect.Rule, decision *effect.Decision) (r *outcome.RuleDecision, reason string) {
+	if decision.Verdict == effect.Allow {
 		return nil, ""
 	}
 
-	r = &outcome.RuleDecision{Rule: rules[v.Rule].Name, Verdict: v.Verdict}
-	if v.Effect >= 0 {
-		r.Effect = w.effects[v.Effect]
+	r = &outcome.RuleDecision{Rule: rules[decision.Rule].Name, Verdict: decision.Verdict}
+	if decision.Effect >= 0 {
+		r.Effect = w.effects[decision.Effect]
+	}
+	for _, i := range decision.Asking {
+		w.asking = append(w.asking, &rules[i])
 	}
 
+	// Only the agent's own key says that there was a click.
+	needsSignature := slices.ContainsFunc(w.asking, func(rule *effect.Rule) bool { return rule.By != "" })
 	switch {
-	case v.Verdict == effect.Deny:
+	case decision.Verdict == effect.Deny:
 		return r, reasonFateRule
-	case w.approval.click:
+	case w.approval.click && !needsSignature:
 		r.Approval = outcome.ApprovalClick
 		return r, ""
 	case w.approval.given:
@@ -101,11 +124,11 @@ func (a *parsedAction) usesApproval() bool {
 
 // approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
 func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome.RuleDecision {
-	if len(w.effects) == 0 {
-		return nil // a ruling is about an effect, and no rule anywhere can ask about work without one
-	}
 	if r == nil {
-		r = &outcome.RuleDecision{Verdict: effect.Allow, Effect: w.effects[0]}
+		r = &outcome.RuleDecision{Verdict: effect.Allow}
+		if len(w.effects) > 0 {
+			r.Effect = w.effects[0]
+		}
 	}
 
 	r.Approval = kind
@@ -123,8 +146,10 @@ type StepDecision struct {
 
 // JudgeStep judges payload.data of a session.transition as the state machine does, but without its state. approved says
 // whether the state has a usable approval of the call that the data names. The error is a [*pci.Reject] if the data is
-// malformed.
-func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, approved bool) (StepDecision, error) {
+// malformed. who may be nil; see [effect.Call]. Nothing counts as used of any limit.
+func JudgeStep(
+	con *constitution.Constitution, who *effect.Who, data pci.Value, snr float64, approved bool,
+) (StepDecision, error) {
 	o := pci.ReadObject(data)
 	a := parsedAction{name: action.SessionTransition}
 	a.readStep(o)
@@ -137,8 +162,16 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 		return StepDecision{}, err
 	}
 
-	var decision StepDecision
-	decision.RuleDecision, decision.Reason = a.ruleDecision(con.Rules)
+	needed, reason := a.needsRules()
+	decision := StepDecision{Reason: reason}
+	if needed {
+		ruled := a.work.decide(con.Rules, who, func(rule *effect.Rule) bool {
+			asked, valid := a.work.amountFor(&rule.Above)
+			return valid && asked <= rule.Above.Most
+		})
+		decision.RuleDecision, decision.Reason = a.work.ruleDecision(con.Rules, &ruled)
+	}
+
 	if decision.Reason == "" && a.usesApproval() {
 		if approved {
 			decision.RuleDecision = a.work.approved(decision.RuleDecision, outcome.ApprovalSigned, "")
@@ -148,7 +181,8 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 	}
 
 	if decision.Reason != "" {
-		decision.Message = explainRules(decision.RuleDecision, decision.Reason, ruleMessage(con, decision.RuleDecision))
+		message := ruleMessage(con.Rules, decision.RuleDecision)
+		decision.Message = explainRules(decision.RuleDecision, decision.Reason, message)
 	}
 
 	operation := a.work.scored(snr)
@@ -156,25 +190,62 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 	return decision, nil
 }
 
-// ruleMessage returns the message of the rule that matched, "" if the constitution has no such rule.
-func ruleMessage(con *constitution.Constitution, r *outcome.RuleDecision) string {
-	if r == nil || con == nil {
-		return ""
-	}
-	if i := slices.IndexFunc(con.Rules, func(rule effect.Rule) bool { return rule.Name == r.Rule }); i >= 0 {
-		return con.Rules[i].Message
+// ruleMessage returns the message of the rule that matched, "" if there is no such rule.
+func ruleMessage(rules []effect.Rule, r *outcome.RuleDecision) string {
+	for i := range rules {
+		if r != nil && rules[i].Name == r.Rule {
+			return rules[i].Message
+		}
 	}
 	return ""
 }
 
-// judgeRules applies the rules to a transition, and uses the approval that the transition names.
-func (m *Machine) judgeRules(eval *evaluation) error {
-	r, reason := eval.act.ruleDecision(m.constitution.Rules)
-	eval.out.Ruling = r
+// applyRules judges a transition or a memory, and counts it toward the limits. It does not check a signed approval.
+func (m *Machine) applyRules(eval *evaluation) error {
+	var failed error
+	exceeded := map[string]*outcome.Excess{}
+	fits := func(rule *effect.Rule) bool {
+		excess, err := m.countToward(rule, eval)
+		failed = errors.Join(failed, err)
+		exceeded[rule.Name] = excess
+		return excess == nil
+	}
+
+	rules := m.policy.rules
+	who := eval.sender.agent.Who()
+	decision := eval.act.work.decide(rules, &who, fits)
+	if failed != nil {
+		return failed
+	}
+
+	for _, i := range decision.Trials {
+		eval.out.Trials = append(eval.out.Trials, rules[i].Name)
+	}
+	ruling, reason := eval.act.work.ruleDecision(rules, &decision)
+	if ruling != nil {
+		ruling.Above = exceeded[ruling.Rule]
+	}
+
+	eval.out.Ruling = ruling
 	if reason != "" {
 		return refuse(pci.RejectFateViolation, reason)
 	}
+	return nil
+}
 
+// judgeRules applies the rules to a transition, and uses the approval that the transition names.
+func (m *Machine) judgeRules(eval *evaluation) error {
+	needed, reason := eval.act.needsRules()
+	if reason != "" {
+		return refuse(pci.RejectFateViolation, reason)
+	}
+	if !needed {
+		return nil
+	}
+
+	if err := m.applyRules(eval); err != nil {
+		return err
+	}
 	if eval.act.usesApproval() {
 		return m.spendApproval(eval)
 	}

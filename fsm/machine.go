@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -94,6 +95,7 @@ type rulesInForce struct {
 	doc          *federation.Document
 	region       *federation.Region
 	constitution *constitution.Constitution
+	policy       *documentInForce
 	fate         fate.Policy
 	limits       pci.Thresholds
 	docKeys      map[[32]byte]struct{} // all keys in the document; an agent must not have one of them
@@ -251,8 +253,11 @@ func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 
 // documentInForce is the parsed document in force. Parsing one takes long, mostly because of the constitution's rules.
 type documentInForce struct {
-	digest [32]byte
-	doc    *federation.Document
+	digest     [32]byte
+	doc        *federation.Document
+	policyHash string
+	region     *RegionRules  // may be nil
+	rules      []effect.Rule // the federation's, and then the region's
 }
 
 func documentKey(digest [32]byte) []byte { return append([]byte{keyDocument}, digest[:]...) }
@@ -275,7 +280,6 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	m.region = region
 	m.constitution = con
 	m.limits = con.PCI()
-	m.inForce.Store(&documentInForce{doc.Digest(), doc})
 	m.docKeys = map[[32]byte]struct{}{}
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
@@ -287,7 +291,7 @@ func (m *Machine) adopt(doc *federation.Document) error {
 		}
 	}
 
-	return nil
+	return m.loadPolicy()
 }
 
 func (m *Machine) loadPending() error {

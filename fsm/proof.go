@@ -61,7 +61,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	if !eval.unseen {
 		e, err := m.entryOf(rec.Digest)
 		if err == nil {
-			first := e.receipt(m.constitution)
+			first := e.receipt(m.policy)
 			first.Repeated = true
 			return first, nil
 		}
@@ -394,6 +394,10 @@ func (m *Machine) findAgent(env *pci.Envelope) (sender, error) {
 					"create a key for the agent with `bizra keygen`")
 		}
 
+		if err := m.checkNameFree(env.Sender.AgentID); err != nil {
+			return sender{}, err
+		}
+
 		agent = Agent{
 			ID:             env.Sender.AgentID,
 			PublicKey:      key,
@@ -571,5 +575,5 @@ func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
 	}
 
 	m.nonces.add(r.nonce, e.Index, e.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
-	return e.receipt(m.constitution), nil
+	return e.receipt(m.policy), nil
 }

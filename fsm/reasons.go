@@ -51,6 +51,10 @@ const (
 
 	reasonInvitationQuota = "invitation-quota" // of a denial without an entry
 
+	reasonRulesChanged = "rules-changed"
+	reasonRulesOlder   = "rules-not-newer"
+
+	reasonMemoryTeam     = "memory-of-another-team"
 	reasonMemoryUnknown  = "memory-unknown"
 	reasonMemoryExists   = "memory-exists"
 	reasonMemoryExpired  = "memory-expired"
@@ -124,7 +128,7 @@ var sentences = map[string]string{
 	reasonEffects: "A step into computing must say in data.effects what it does, unless its operation_type is read; " +
 		"an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
 	reasonEffectsState: "The rules judge only steps into computing, " +
-		"so this step must have neither data.effects nor a signed approval. Leave them out, or go to computing.",
+		"so this step must have no effects, tool, amounts or signed approval. Leave them out, or go to computing.",
 	reasonApprovalNeeded: "An operator, or an approver of the agent's owner, " +
 		"can approve the call with approval.grant; then repeat the call with its id in data.approval.",
 	reasonApprovalUnknown: "The state holds no approval of the call named in data.approval; have the call approved.",
@@ -153,6 +157,11 @@ var sentences = map[string]string{
 		memory.VersionsMax),
 	reasonMemoryOwner: "Only its author, an agent of the author's owner or an operator can forget a memory; " +
 		"ask one of them.",
+	reasonMemoryTeam: "Only members of a team can store its memories; " +
+		"an operator adds the agent with `bizra agent teams AGENT TEAM`.",
+	reasonRulesChanged: "The region's rules or the federation document have changed since this was signed; " +
+		"look at them with `bizra constitution show`, and try again.",
+	reasonRulesOlder: "The region's rules in force have a later timestamp than this proof; check the clock, and try again.",
 	reasonBudgetNone: "data.use charges a budget, but the session has none yet; " +
 		"it gets one with a standard step to computing.",
 	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +

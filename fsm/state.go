@@ -54,6 +54,9 @@ const (
 	stateHolder   = "market/holder/"  // ‖ owner
 	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
+	stateRegionRules = "region-rules"
+	stateCounted     = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
+
 	stateGrant      = "access/grant/" // ‖ public key, or hash of a token
 	stateGrantName  = "access/name/"  // ‖ name: key of the newest grant with it
 	stateGrantOpen  = "access/open/"  // ‖ key of its parent, or zeros ‖ "/" ‖ key of an open grant: when it expires
@@ -117,6 +120,8 @@ type Agent struct {
 	Approver         bool      // may approve calls of other agents of the same owner
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
+	Name             string    // that it shares with its replicas: that of an invitation for agents, or ""
+	Teams            []string  // sorted
 }
 
 // Admitted ties an agent to the grant with which it ends.

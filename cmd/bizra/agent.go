@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -20,7 +21,8 @@ func newAgentCommand() *cobra.Command {
 		`  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent list
   bizra agent show builder`,
-		newAgentRegisterCommand(), newAgentRevokeCommand(), newAgentListCommand(), newAgentShowCommand())
+		newAgentRegisterCommand(), newAgentTeamsCommand(), newAgentRevokeCommand(), newAgentListCommand(),
+		newAgentShowCommand())
 }
 
 type agentRegisterOptions struct {
@@ -31,6 +33,7 @@ type agentRegisterOptions struct {
 	agent         []string
 	approverAgent []string
 	owner         string
+	teams         []string
 }
 
 func newAgentRegisterCommand() *cobra.Command {
@@ -49,6 +52,7 @@ clients. Laptops and containers make their own keys: use "bizra invite laptop" a
 	opts.addOperatorFlags(cmd)
 	neededFlag(cmd, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses",
 		"name who is responsible for the agent")
+	addTeamFlag(cmd, &opts.teams, "the agents")
 	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "type of the agents: PAT or SAT")
 	restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
 	cmd.Flags().StringArrayVar(&opts.agent, "agent", nil,
@@ -72,6 +76,7 @@ func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client,
 
 	for _, a := range agents {
 		a.Owner = opts.owner
+		a.Teams = opts.teams
 		a.Type = opts.agentType
 		r, err := operator.Do(cmd.Context(), operate.RegisterAgent(a))
 		if err != nil {
@@ -129,6 +134,50 @@ func parseAgent(flag, text string) (operate.Agent, error) {
 		return operate.Agent{}, fmt.Errorf("--%s: %w", flag, err)
 	}
 	return operate.Agent{ID: id, Key: signer.Public()}, nil
+}
+
+func addTeamFlag(cmd *cobra.Command, teams *[]string, members string) {
+	cmd.Flags().StringSliceVar(teams, "team", nil, "`name` of a team for "+members+"; may be repeated")
+}
+
+type agentTeamsOptions struct {
+	clientOptions
+	operatorOptions
+
+	none bool
+}
+
+func newAgentTeamsCommand() *cobra.Command {
+	opts := &agentTeamsOptions{}
+	cmd := &cobra.Command{
+		Use:   "teams NAME [TEAM...]",
+		Short: "Set the teams of an agent, a laptop or an approver",
+		Args:  cobra.ArbitraryArgs,
+		Long: `teams replaces all teams of NAME. Rules select by teams, a team's memories need membership, and a rule can
+demand the signature of a team's approver. A team exists as soon as it has a member.
+
+NAME is from "bizra agent list" or "bizra access list". That of an invitation or a laptop stands for all its present
+and future agents. A laptop's approver has a name and teams of its own.`,
+		Example: "  bizra agent teams support-bot support payments\n  bizra agent teams support-bot --none",
+		RunE:    opts.onNode(opts.run),
+	}
+
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().BoolVar(&opts.none, "none", false, "remove it from all teams")
+	return cmd
+}
+
+func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	namesTeams := len(args) > 1
+	if len(args) == 0 || namesTeams == opts.none {
+		return usagef("name an agent, and then either all its teams or --none; `bizra agent list` shows the teams")
+	}
+
+	name := args[0]
+	teams := args[1:]
+	shown := cmp.Or(strings.Join(teams, ", "), "none")
+	return opts.asOperator(cmd, region, operate.SetTeams(name, teams), "the teams of %s are now: %s", name, shown)
 }
 
 type agentRevokeOptions struct {
@@ -207,10 +256,11 @@ func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ 
 }
 
 func printAgents(w io.Writer, all *client.Agents) {
-	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY")
+	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY\tTEAMS")
 	for _, a := range all.Agents {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
-			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey,
+			cmp.Or(strings.Join(a.Teams, ","), "-"))
 	}
 }
 

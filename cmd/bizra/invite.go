@@ -27,6 +27,7 @@ type inviteOptions struct {
 
 	name     string
 	owner    string
+	teams    []string
 	valid    time.Duration
 	uses     int64
 	reusable bool
@@ -66,6 +67,7 @@ accepts whoever comes first, even a thief of the line.
 	f := cmd.Flags()
 	f.StringVar(&opts.name, "name", "", "name of the invitation, and of whoever uses it (default: made up)")
 	f.StringVar(&opts.owner, "owner", "", "who is responsible for the agent or laptop (default: the name)")
+	addTeamFlag(cmd, &opts.teams, "the agents that join, also those of a laptop")
 	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
 	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
 	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
@@ -137,6 +139,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		Role:        role,
 		Key:         key,
 		Owner:       opts.owner,
+		Teams:       opts.teams,
 		Max:         cmp.Or(opts.holders, opts.uses),
 		Reusable:    opts.reusable,
 		ValidMillis: opts.valid.Milliseconds(),

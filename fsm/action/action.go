@@ -27,6 +27,7 @@ const (
 	MarketPay         = "market.pay"
 	AgentRegister     = "agent.register"
 	AgentRevoke       = "agent.revoke"
+	AgentTeams        = "agent.teams"
 	TextErase         = "text.erase"
 	AccessInvite      = "access.invite"
 	AccessJoin        = "access.join"
@@ -36,6 +37,7 @@ const (
 	AccessRelease     = "access.release"
 	AccessRegister    = "access.register" // a laptop registers an agent
 	RegionVoter       = "region.voter"
+	RegionRules       = "region.rules"
 	RegionRecover     = "region.recover"
 	FederationAdopt   = "federation.adopt"   // in a federation of one region
 	FederationApprove = "federation.approve" // in a federation of several regions
@@ -81,8 +83,8 @@ type Info struct {
 	// BuildsOnHead says that the action extends the tip of a session that payload.state_hash names.
 	// All other actions name their region in data.region.
 	BuildsOnHead bool
-	// ChangesRegion says that the action can change the federation document, or the voters or children of a region.
-	// It may then need the signatures of several operators.
+	// ChangesRegion says that the action can change the federation document, or a region's voters, rules or
+	// children. It may then need the signatures of several operators.
 	ChangesRegion bool
 	// TakesAway says that the action can take a right or a text away, which a restore from an earlier backup would
 	// undo. For [RegionVoter] that depends on the data, so it is not set.
@@ -186,6 +188,10 @@ var table = []Info{
 		Words: Words{Do: "revoke", Did: "revoked", Object: "an agent", BeforeName: "the agent"},
 	},
 	{
+		Name: AgentTeams, Senders: Operators, TakesAway: true,
+		Words: Words{Do: "set", Did: "set", Object: "the teams of an agent", BeforeName: "the teams of"},
+	},
+	{
 		Name: TextErase, Senders: Operators, TakesAway: true,
 		Words: Words{
 			Do: "erase", Did: "erased",
@@ -228,6 +234,10 @@ var table = []Info{
 			Object:     "the voters or the leader of the region",
 			BeforeName: "the voters or the leader of the region:",
 		},
+	},
+	{
+		Name: RegionRules, Senders: Operators, ChangesRegion: true, TakesAway: true,
+		Words: Words{Do: "replace", Did: "replaced", Object: "the region's own rules"},
 	},
 	{
 		Name: RegionRecover, Senders: Operators, ChangesRegion: true,

@@ -23,6 +23,8 @@ const (
 	DocumentBytesMax  = 256 << 10 // as received, and in canonical form
 	RulesMax          = 256
 	NamesMax          = 4096 // in who, tool, unless_who and unless_tool of all rules together
+	LimitsMax         = 32   // rules with above; each can cost a write of the state
+	TrialsMax         = 32   // rules on trial; an entry lists those that apply
 	ToolsMax          = 1000 // declarations
 	ConditionBytesMax = 1024
 	LabelsMax         = 32

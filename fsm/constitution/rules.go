@@ -43,7 +43,6 @@ func (r *reader) readLabels(n *node) map[string][]string {
 func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]string) []effect.Rule {
 	elems := r.sequence(n, "rules", RulesMax)
 	rules := make([]effect.Rule, 0, len(elems))
-	names := 0
 	for i, e := range elems {
 		m := r.mapping(e, fmt.Sprintf("rules[%d]", i),
 			"name", "deny", "ask", "when", "above", "by", "within", "trial", "message")
@@ -60,17 +59,37 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 		m.text("message", &rule.Message, MessageBytesMax)
 		rule.Message = trimmed(rule.Message)
 		m.checkLayer(&rule, layer)
-
-		match := &rule.Match
-		names += len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
 		rules = append(rules, rule)
+	}
+
+	r.checkTotals(n, rules)
+	return rules
+}
+
+// checkTotals bounds what the rules of a layer cost together.
+func (r *reader) checkTotals(n *node, rules []effect.Rule) {
+	var names, limits, trials int
+	for i := range rules {
+		match := &rules[i].Match
+		names += len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
+		if rules[i].Above.IsSet() {
+			limits++
+		}
+		if rules[i].Trial {
+			trials++
+		}
 	}
 
 	if names > NamesMax {
 		r.fault(n, "rules", "have %d names of agents and tools: at most %d; use teams, or a * at the end of a name",
 			names, NamesMax)
 	}
-	return rules
+	if limits > LimitsMax {
+		r.fault(n, "rules", "%d have a limit: at most %d", limits, LimitsMax)
+	}
+	if trials > TrialsMax {
+		r.fault(n, "rules", "%d are on trial: at most %d", trials, TrialsMax)
+	}
 }
 
 // ruleName returns the name of a rule with its layer. It must differ from those of the earlier rules.

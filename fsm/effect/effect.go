@@ -42,7 +42,11 @@ func UnknownTool() Effect { return Effect{Does: Run, What: UnknownThing, Where: 
 func (e Effect) Words() []string { return []string{string(e.Does), string(e.What), string(e.Where)} }
 
 // String describes the effect for people: "delete all data in production", "run code from the internet".
+// The zero effect, of a rule that names none, is "make this call".
 func (e Effect) String() string {
+	if e == (Effect{}) {
+		return "make this call"
+	}
 	if e.Labels == "" {
 		return e.phrase()
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/bizra/bizra/pci"
 )
 
 // The kinds of names in [Match.Who].
@@ -24,7 +26,7 @@ const (
 type Who struct {
 	Agent string   `json:"agent"`          // its id
 	Name  string   `json:"name,omitempty"` // that it shares with its replicas; "agent:" selects by both
-	Owner string   `json:"owner"`
+	Owner string   `json:"owner"`          // "" if it has registered itself
 	Teams []string `json:"teams,omitempty"`
 }
 
@@ -34,7 +36,7 @@ func (w *Who) Is(name string) bool {
 		return NameMatches(agent, w.Agent) || (w.Name != "" && NameMatches(agent, w.Name))
 	}
 	if owner, found := strings.CutPrefix(name, OwnerPrefix); found {
-		return NameMatches(owner, w.Owner)
+		return w.Owner != "" && NameMatches(owner, w.Owner)
 	}
 
 	wanted, found := strings.CutPrefix(name, TeamPrefix)
@@ -49,8 +51,24 @@ func NameMatches(pattern, name string) bool {
 	return pattern == name
 }
 
-// TeamBytesMax is the length of the longest name of a team.
-const TeamBytesMax = 48
+// Limits of teams.
+const (
+	TeamBytesMax = 48 // of a name
+	TeamsMax     = 16 // of one agent
+)
+
+// ReadTeams reads the optional field "teams" of an object, and returns them sorted. It reports faults to the object.
+func ReadTeams(o *pci.Object) []string {
+	if !o.Has("teams") {
+		return nil
+	}
+
+	teams := o.Texts("teams", TeamsMax, TeamBytesMax)
+	if err := validateEach(teams, CheckTeam); err != nil {
+		o.Fault("field teams: %v", err)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(teams)))
+}
 
 // CheckTeam returns an error unless a text can be the name of a team.
 func CheckTeam(name string) error {

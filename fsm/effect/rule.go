@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"strconv"
 	"strings"
 )
 
@@ -110,6 +111,11 @@ const (
 	AmountUnit = 1_000_000                  // an amount of 1, and what a call counts
 	AmountMax  = 1_000_000_000 * AmountUnit // of one call, and of a limit
 )
+
+// FormatAmount writes millionths as a decimal number, such as "499.5".
+func FormatAmount(millionths int64) string {
+	return strconv.FormatFloat(float64(millionths)/AmountUnit, 'f', -1, 64)
+}
 
 // Limit bounds the number of an agent's calls in a period, or the sum of an argument. The zero value means no limit.
 type Limit struct {

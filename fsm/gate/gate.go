@@ -14,13 +14,15 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 )
 
 // Claims are the sender's claims outside payload.data.
 type Claims struct {
 	Ihsan, SNR float64
-	PolicyHash string // "" if the payload is not signed yet
+	PolicyHash string      // "" if the payload is not signed yet
+	Who        *effect.Who // may be nil; see [effect.Call]
 }
 
 // Threshold is a value that a proof must reach.
@@ -67,7 +69,7 @@ func Predict(policy *constitution.Constitution, actionName string, data pci.Valu
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
 		const approved = false // only the ledger knows of signed approvals
-		step, err := fsm.JudgeStep(policy, data, claims.SNR, approved)
+		step, err := fsm.JudgeStep(policy, claims.Who, data, claims.SNR, approved)
 		if err != nil {
 			return decision, err
 		}

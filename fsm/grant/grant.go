@@ -116,6 +116,7 @@ type Grant struct {
 	State State          // see [Grant.StateAt]
 	Key   federation.Key // a public key, or the result of [HashToken]
 	Owner string         // of its agents; may be empty for other roles
+	Teams []string       // that its future agents get
 
 	Operator   federation.Key // who answers for it; for an operator's accepted login, that operator
 	Invitation string         // name of the invitation that admitted it, if any

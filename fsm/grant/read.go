@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
 )
@@ -73,6 +74,7 @@ func readInvite(data *pci.Object) Invite {
 		Role:        readRole(data, KindInvitation),
 		Key:         readKey(data, "key"),
 		Owner:       data.OptionalText("owner", pci.AgentIDBytesMax),
+		Teams:       effect.ReadTeams(data),
 		Max:         data.OptionalInt("max", 1),
 		Reusable:    data.Has("reusable") && data.Bool("reusable"),
 		ValidMillis: cmp.Or(readDuration(data, "valid_ms"), ValidMillis),
@@ -82,6 +84,8 @@ func readInvite(data *pci.Object) Invite {
 	switch {
 	case invite.Max < 1 || invite.Max > HoldersMax:
 		data.Fault("data.max must be from 1 to %d", HoldersMax)
+	case len(invite.Teams) > 0 && !invite.Role.HasAgents():
+		data.Fault("only agents and laptops belong to teams")
 	case invite.Reusable && invite.Role != Member && invite.Role != Agent:
 		data.Fault("only invitations for members and agents can be reusable")
 	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.Waits()):

@@ -1,6 +1,8 @@
 package outcome
 
 import (
+	"fmt"
+
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/enum"
@@ -13,9 +15,41 @@ import (
 type RuleDecision struct {
 	Rule     string         `json:"rule"`
 	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
-	Effect   effect.Effect  `json:"effect"`             // the effect that the rule matched
+	Effect   effect.Effect  `json:"effect,omitzero"`    // that the rule matched; zero if it names none
+	Above    *Excess        `json:"above,omitempty"`    // set if the rule applies because of its limit
 	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
+}
+
+// Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.
+func (r *RuleDecision) Because() string {
+	switch {
+	case r.Above != nil:
+		return ", because " + r.Above.String()
+	case r.Effect != effect.Effect{}:
+		return ", because it would " + r.Effect.String()
+	}
+	return ""
+}
+
+// Excess says how a call exceeds the limit of a rule. Amounts are in millionths, and a call counts a million.
+type Excess struct {
+	Sum    string `json:"sum,omitempty"`   // the argument that is added up; missing if calls are counted
+	Asked  *int64 `json:"asked,omitempty"` // missing if the call has no valid amount
+	Used   int64  `json:"used"`            // before this call
+	Limit  int64  `json:"limit"`
+	Resets Time   `json:"resets"` // when the next period begins
+}
+
+func (e *Excess) String() string {
+	used := effect.FormatAmount(e.Used) + " of " + effect.FormatAmount(e.Limit)
+	switch {
+	case e.Asked == nil:
+		return fmt.Sprintf("its argument %s is not a number from 0 to %s", e.Sum, effect.FormatAmount(effect.AmountMax))
+	case e.Sum == "":
+		return fmt.Sprintf("the agent has made %s calls until %v", used, e.Resets)
+	}
+	return fmt.Sprintf("%s is %s, and the agent has used %s until %v", e.Sum, effect.FormatAmount(*e.Asked), used, e.Resets)
 }
 
 // How a person approved a call.

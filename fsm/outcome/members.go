@@ -14,6 +14,8 @@ import (
 const (
 	hashTextBytes = 64
 	reasonMax     = 64
+	ruleBytesMax  = 72 // with its layer
+	trialsMax     = 64 // of the federation's and the region's layer
 	nameMax       = 16
 	gapsMax       = 32 // the scores have fewer parts
 	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
@@ -46,6 +48,9 @@ func (p *Proof) Fields(m *pci.Fields) {
 	pci.Nullable(m, "ruling", &p.Ruling, (*RuleDecision).fields)
 	m.Text("session", &p.Session, session.IDBytesMax)
 	m.Text("state", &p.State, nameMax)
+	if len(p.Trials) > 0 || m.Has("trials") {
+		m.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
+	}
 	pci.Optional(m, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 }
 
@@ -128,14 +133,24 @@ func ntuFields(s *ntu.State, m *pci.Fields) {
 }
 
 func (r *RuleDecision) fields(m *pci.Fields) {
+	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
+		m.NullableInt("asked", &e.Asked)
+		m.Int("limit", &e.Limit)
+		m.Int("resets", (*int64)(&e.Resets))
+		m.Text("sum", &e.Sum, effect.ArgumentBytesMax)
+		m.Int("used", &e.Used)
+	})
+
 	m.Text("approval", &r.Approval, nameMax)
 	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
 	m.Text("decision", (*string)(&r.Verdict), nameMax)
-	m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
-	if err := r.Effect.Validate(); err != nil {
-		m.Fault("outcome.ruling.effect: %v", err)
+	if r.Effect != (effect.Effect{}) || m.Has("effect") {
+		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
+		if err := r.Effect.Validate(); err != nil {
+			m.Fault("outcome.ruling.effect: %v", err)
+		}
 	}
-	m.Text("rule", &r.Rule, reasonMax)
+	m.Text("rule", &r.Rule, ruleBytesMax)
 }
 
 // EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field.

@@ -101,6 +101,8 @@ type Details struct {
 	// the constitution's rule that matched the step
 	Ruling *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
 	Fate   *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
+	// the rules on trial that would have denied the step, or asked
+	Trials []string `json:"trials,omitempty" cbor:"30,keyasint,omitempty"`
 	// remaining budget of the new node, or the budget that was exceeded
 	Budget *Budget `json:"budget,omitempty" cbor:"17,keyasint,omitempty"`
 	// the sender's, after this proof; nil for operators and for unknown agents that were refused

@@ -116,6 +116,12 @@ func policy(v view, _ args) (*wire.Policy, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	var regionRules []byte
+	if own := v.RegionRules(); own != nil {
+		regionRules = own.Proof.Canonical()
+	}
+
 	return &wire.Policy{
 		PolicyHash:     d.Constitution.PolicyHash(),
 		Federation:     d.Name,
@@ -123,6 +129,7 @@ func policy(v view, _ args) (*wire.Policy, error) {
 		Document:       d.Version,
 		DocumentDigest: fmt.Sprintf("%x", d.Digest()),
 		Constitution:   d.Constitution.Canonical(),
+		RegionRules:    regionRules,
 	}, nil
 }
 

@@ -125,6 +125,8 @@ func agentOf(a *fsm.Agent) wire.Agent {
 		AgentID:        a.ID,
 		AgentType:      a.Type,
 		Owner:          a.Owner,
+		Name:           a.Name,
+		Teams:          a.Teams,
 		PublicKey:      hexOf(a.PublicKey),
 		Approver:       a.Approver,
 		SelfRegistered: a.SelfRegistered,

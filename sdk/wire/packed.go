@@ -30,15 +30,13 @@ var errNotPacked = errors.New("decode an outcome: the string is not a packed rec
 
 // CanPack reports whether the packed form has room for everything in a receipt. It has for most accepted steps.
 func CanPack(r *Receipt) bool {
-	usual := outcome.Details{
-		Session: r.Session, Head: r.Digest, State: r.State, Record: r.Record,
-		NTU: r.NTU, Fate: r.Fate, Budget: r.Budget, Agent: r.Agent,
-	}
+	hasRuling := r.Ruling != nil || len(r.Trials) > 0
+	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
 	overspent := r.Budget != nil && r.Budget.Over != nil
-	hasMore := hasGaps || overspent || r.ClockTime != 0
+	hasMore := hasRuling || hasTrade || hasGaps || overspent || r.ClockTime != 0
 
-	return r.Accepted() && r.Details == usual && !hasMore
+	return r.Accepted() && r.Head == r.Digest && !hasMore
 }
 
 // AppendPacked appends the packed form of a receipt for which [CanPack] is true.

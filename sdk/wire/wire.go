@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -244,10 +245,22 @@ type Agent struct {
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
 	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; missing unless revoked
 
+	Name  string   `json:"name,omitempty"` // of the invitation for agents that admitted it; its replicas have the same
+	Teams []string `json:"teams,omitempty"`
+
 	// it chose its owner's name, so it cannot use that owner's licenses
 	SelfRegistered bool `json:"self_registered,omitempty"`
 	// Inactive says that it has no rights now: it is revoked, its lease has lapsed, or its operator has left.
 	Inactive bool `json:"inactive,omitempty"`
+}
+
+// Who returns what the rules know about the agent.
+func (a *Agent) Who() *effect.Who {
+	who := &effect.Who{Agent: a.AgentID, Name: a.Name, Owner: a.Owner, Teams: a.Teams}
+	if a.SelfRegistered {
+		who.Owner = ""
+	}
+	return who
 }
 
 // Agents is one page of the registered agents, sorted by agent_id.
@@ -264,6 +277,8 @@ type Policy struct {
 	Document       int64           `json:"document_version"`
 	DocumentDigest string          `json:"document_digest"` // the state_hash that session.open must have
 	Constitution   json.RawMessage `json:"constitution"`
+	// the proof of region.rules in force, if there is one; its data.layer has the rules that this region adds
+	RegionRules json.RawMessage `json:"region_rules,omitempty"`
 }
 
 // Federation is the federation document in force.

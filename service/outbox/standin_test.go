@@ -37,7 +37,7 @@ func FuzzStandIn(f *testing.F) {
 		step, err := pci.FromGo(fields)
 		succeed(t, err)
 
-		verdict, err := fsm.JudgeStep(rules, step, client.SNRScoreDefault, false)
+		verdict, err := fsm.JudgeStep(rules, nil, step, client.SNRScoreDefault, false)
 		if err != nil || verdict.Reason != "" || !verdict.Scores.Passed {
 			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
 		}

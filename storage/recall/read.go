@@ -33,7 +33,8 @@ func allows(a *fsm.Agent, scopes []string) func(key string) bool {
 		scope, _, _ := strings.Cut(key, " ")
 		inAllTeams := form.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
 		asked := len(scopes) == 0 || slices.Contains(scopes, scope) || inAllTeams
-		return asked && (a == nil || key == keyOf(scope, a.Payer()))
+		mayRead := a == nil || (key == keyOf(scope, a.Payer()) && a.MayUseScope(scope))
+		return asked && mayRead
 	}
 }
 

@@ -89,6 +89,7 @@ type Agent struct {
 	ID, Type, Owner string
 	Key             federation.Key
 	Approver        bool // its key may approve calls of the owner's other agents
+	Teams           []string
 }
 
 // RegisterAgent makes the region accept an agent's proofs.
@@ -99,6 +100,7 @@ func RegisterAgent(a Agent) Action {
 			"agent_id":   a.ID,
 			"agent_type": a.Type,
 			"owner":      a.Owner,
+			"teams":      append([]string{}, a.Teams...),
 			"public_key": a.Key.String(),
 			"approver":   a.Approver,
 		},

@@ -1,0 +1,95 @@
+package fsm
+
+import (
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// A rule with a limit applies only above it. The region counts, so that the replicas of an agent cannot overspend
+// together. Every accepted step counts, also if a person approved it, and also if its call then fails.
+
+// amount is an argument of a call that a rule adds up.
+type amount struct {
+	argument   string
+	millionths int64
+}
+
+// tally is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
+type tally struct {
+	_           struct{} `cbor:",toarray"`
+	Sum         string
+	Per         effect.Period
+	StartMillis int64 // log time
+	Used        int64 // in millionths
+}
+
+// amountsMax allows another argument for each limit of both layers.
+const amountsMax = 2 * constitution.LimitsMax
+
+func readAmounts(data *pci.Object) (amounts []amount) {
+	if !data.Has("amounts") {
+		return nil
+	}
+
+	value, _ := data.Any("amounts")
+	fields := value.Fields()
+	if value.Kind() != pci.ObjectKind || len(fields) > amountsMax {
+		data.Fault("data.amounts must be an object of at most %d members", amountsMax)
+		return nil
+	}
+
+	for _, field := range fields {
+		millionths, isWhole := field.Value.Int64()
+		if !isWhole || len(field.Name) > effect.ArgumentBytesMax {
+			data.Fault("data.amounts must have a whole number of millionths for each name of at most %d bytes",
+				effect.ArgumentBytesMax)
+		}
+		amounts = append(amounts, amount{argument: field.Name, millionths: millionths})
+	}
+	return amounts
+}
+
+// amountFor returns what the work counts toward a limit. valid is false if that is missing, negative or too large.
+func (w *work) amountFor(limit *effect.Limit) (millionths int64, valid bool) {
+	if limit.Sum == "" {
+		return effect.AmountUnit, true
+	}
+	for _, given := range w.amounts {
+		if given.argument == limit.Sum && given.millionths >= 0 && given.millionths <= effect.AmountMax {
+			return given.millionths, true
+		}
+	}
+	return 0, false
+}
+
+// countToward adds the work to the sender's tally of a rule, and returns nil if it fits. A denial discards scratch,
+// so a step that does not run counts nothing.
+func (m *Machine) countToward(rule *effect.Rule, eval *evaluation) (*outcome.Excess, error) {
+	limit := &rule.Above
+	key := stateKeyOf(stateCounted, eval.sender.agent.account()+"\x00"+rule.Name)
+	var counted tally
+	if _, err := load(m.enc, m.scratch, key, &counted); err != nil {
+		return nil, err
+	}
+
+	start := eval.at.log - eval.at.log%limit.Per.Millis()
+	if counted.StartMillis != start || counted.Per != limit.Per || counted.Sum != limit.Sum {
+		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
+	}
+
+	var excess *outcome.Excess
+	asked, valid := eval.act.work.amountFor(limit)
+	if !valid || counted.Used+asked > limit.Most {
+		resets := outcome.Time(eval.at.clockAt(start + limit.Per.Millis()))
+		excess = &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: counted.Used, Resets: resets}
+		if valid {
+			excess.Asked = &asked
+		}
+	}
+
+	// Approved calls can pass the limit without end, but the sum must not overflow.
+	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
+	return excess, save(m.enc, m.scratch, key, &counted)
+}

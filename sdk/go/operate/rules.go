@@ -1,0 +1,55 @@
+package operate
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// SetTeams replaces the teams of an agent. With the name of an invitation or a laptop, it does so for all its present
+// and future agents, but not for its approver.
+func SetTeams(name string, teams []string) Action {
+	data := map[string]any{"agent_id": name, "teams": append([]string{}, teams...)}
+	return Action{Name: action.AgentTeams, Data: data}
+}
+
+// Layers returns the federation's constitution in a policy, and the region's own layer, which may be empty.
+func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.Layer, error) {
+	shared, err := constitution.ParseCanonical(policy.Constitution)
+	if err != nil || len(policy.RegionRules) == 0 {
+		return shared, &constitution.Layer{}, err
+	}
+
+	own, err := fsm.ParseRegionRules(policy.RegionRules, policy.Region)
+	if err != nil {
+		return nil, nil, fmt.Errorf("read the region's rules: %w", err)
+	}
+	return shared, own.Layer, nil
+}
+
+// regionLayerBytesMax leaves room in an envelope for the signatures of all operators.
+const regionLayerBytesMax = pci.EnvelopeBytesMax - 8<<10
+
+// ReplaceRegionRules replaces the region's own layer. The region refuses that if its policy is no longer the given one.
+func ReplaceRegionRules(inForce *client.Policy, layer *constitution.Layer) (Action, error) {
+	canonical := layer.Canonical()
+	value, err := pci.Parse(canonical, pci.Limits{BytesMax: regionLayerBytesMax})
+	if err != nil {
+		return Action{}, fmt.Errorf("the region's rules have %d bytes, and at most %d fit into an entry: "+
+			"shorten messages, or use teams and names with *", len(canonical), regionLayerBytesMax)
+	}
+
+	var previous *fsm.RegionRules
+	if len(inForce.RegionRules) > 0 {
+		if previous, err = fsm.ParseRegionRules(inForce.RegionRules, inForce.Region); err != nil {
+			return Action{}, fmt.Errorf("read the region's rules: %w", err)
+		}
+	}
+
+	data := map[string]any{"document": inForce.DocumentDigest, "previous": previous.ID(), "layer": value}
+	return Action{Name: action.RegionRules, Data: data}, nil
+}
