@@ -169,16 +169,30 @@ func (m *Machine) acceptGrant(g *grant.Grant, operator federation.Key) error {
 		g.Accepted = true
 		return m.putGrant(g)
 	case g.Role == grant.Approver:
-		g.Accepted = true
-		g.State = grant.Active
-		agent := agentOfGrant(g, grant.ApproverID(g.Key), g.Key)
-		agent.Approver = true
-		return m.admitAgent(g, agent)
+		return m.acceptApprover(g)
 	case g.Role == grant.Operator && m.region.IsOperator(g.Keys[grant.OperatorKey]):
 		return m.settleGrant(g)
 	default:
 		return refuse(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
+}
+
+// acceptApprover registers the key with which a person signs approvals. It ends with the grant.
+func (m *Machine) acceptApprover(g *grant.Grant) error {
+	key := g.Key
+	if g.IsLogin() {
+		// No grant has reserved this key, so it may belong to somebody else by now.
+		key = g.Keys[grant.ApproverKey]
+		if err := m.checkKeyUnused(m.scratch, key); err != nil {
+			return err
+		}
+	}
+
+	g.Accepted = true
+	g.State = grant.Active
+	agent := agentOfGrant(g, grant.ApproverID(key), key)
+	agent.Approver = true
+	return m.admitAgent(g, agent)
 }
 
 // takeOver makes an operator answer for a grant and for all that it admitted.

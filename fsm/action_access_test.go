@@ -325,7 +325,7 @@ func TestInvitationsThatAreMalformed(t *testing.T) {
 		"data.max":          {Role: grant.Member, Max: grant.HoldersMax + 1},
 		"ten years":         {Role: grant.Member, ValidMillis: grant.DurationMillisMax + 1},
 		"hold_ms":           {Role: grant.Operator, HoldMillis: 1},
-		"must be one of":    {Role: grant.Approver},
+		"must be one of":    {Role: "king"},
 		"lower-case":        {Role: grant.Laptop, Name: "ada.codex"},
 		"the word operator": {Role: grant.Agent, Name: "operator"},
 		"data.owner":        {Role: grant.Agent, Owner: "a\nb"},

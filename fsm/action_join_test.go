@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -82,6 +83,7 @@ func (h *gatehouse) invites(invite grant.Invite) *pci.Envelope {
 func newcomer(role grant.Role, label string) grant.Newcomer {
 	purposes := map[grant.Role][]grant.Purpose{
 		grant.Laptop:   {grant.ApproverKey},
+		grant.Approver: {grant.ApproverKey},
 		grant.Operator: {grant.OperatorKey},
 		grant.Region:   {grant.LogKey, grant.CosignKey, grant.OperatorKey},
 	}
@@ -426,4 +428,37 @@ func TestAnApproverCountsOnceAccepted(t *testing.T) {
 	h.turnedAway(approves("ada-approver"), "is revoked")
 	h.denied(acceptsFirst, grant.ReasonRevoked)
 	h.turnedAway(approves("second"), "not registered")
+}
+
+func TestAnInvitedApproverSignsWithASecondKey(t *testing.T) {
+	h := newGatehouse(t)
+	h.admit(grant.Laptop, "ada")
+	approves := func(label string) *pci.Envelope {
+		sender := h.fed.Agent(grant.ApproverID(publicKey(label)), h.now)
+		sender.Key = fsmtest.Key(label)
+		return sender.Sign(action.ApprovalGrant, approvalData("ada", h.signed, h.now+minute, true), "", h.fresh)
+	}
+
+	h.accepted(h.invites(grant.Invite{Name: "fay", Role: grant.Approver, Owner: "ada", Teams: []string{"finance"}}))
+	h.accepted(h.joins("fay", grant.Approver, "fay"))
+	h.wantRole("", "fay")
+	h.turnedAway(approves("fay-approver"), "not registered")
+
+	h.accepted(h.accepts("fay"), approves("fay-approver"))
+	h.wantRole(grant.Approver, "fay")
+	h.turnedAway(approves("fay"), "not registered")
+	if teams := h.agent("fay-approver").Teams; !slices.Equal(teams, []string{"finance"}) {
+		t.Errorf("the approver has the teams %q, want that of the invitation", teams)
+	}
+
+	h.accepted(h.revokes("fay"))
+	h.turnedAway(approves("fay-approver"), "is revoked")
+
+	// Neither an agent's key nor a revoked one becomes an approver's.
+	for name, taken := range map[string]string{"eve": "ada", "mal": "fay-approver"} {
+		thief := newcomer(grant.Approver, name)
+		thief.Keys[grant.ApproverKey] = fsmtest.Key(taken)
+		h.accepted(h.invites(grant.Invite{Name: name, Role: grant.Approver}), h.joinsWith(name, thief))
+		h.denied(h.accepts(name), "key-taken")
+	}
 }

@@ -52,7 +52,7 @@ With --role models, it lists the tokens of this machine's model gateway, which a
 	opts.addReadFlags(cmd)
 	cmd.Flags().BoolVar(&opts.all, "all", false, "also list what is revoked, expired or used up")
 	cmd.Flags().StringVar(&opts.role, "role", "", "list only this role")
-	roles := append(roleWords(grant.KindInvitation), string(grant.Approver), roleModels)
+	roles := append(roleWords(grant.KindInvitation), roleModels)
 	restrict(cmd, "role", &opts.role, "it must be one of "+strings.Join(roles, ", "), oneOf(append(roles, "")...))
 	return cmd
 }

@@ -37,7 +37,8 @@ func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
 type accessAcceptOptions struct {
 	acceptOptions
 
-	from string
+	from  string
+	teams []string
 }
 
 func newAccessAcceptCommand() *cobra.Command {
@@ -61,13 +62,15 @@ Access ends when the operator who gave it leaves. With --from you take it over, 
 		Example: `  bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
   bizra access accept us ap af
-  bizra access accept ada-laptop.approver
+  bizra access accept ada-laptop.approver --team finance
   bizra access accept --from operator-2689`,
 		RunE: opts.onNode(opts.run),
 	}
 
 	opts.addAcceptFlags(cmd)
 	cmd.Flags().StringVar(&opts.from, "from", "", "take over all access that this `operator` gave")
+	addTeamFlag(cmd, &opts.teams, "an approver")
+	cmd.MarkFlagsMutuallyExclusive("from", "team")
 	return cmd
 }
 
@@ -95,11 +98,32 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 
 	var voters []wire.Grant
 	for i := range named {
-		if voters, err = opts.admit(cmd, operator, &named[i], voters); err != nil {
+		newcomer := &named[i]
+		if len(opts.teams) > 0 {
+			newcomer.Teams = opts.teams // the question names them
+		}
+
+		if voters, err = opts.admit(cmd, operator, newcomer, voters); err != nil {
+			return err
+		}
+		if err := opts.giveTeams(cmd, operator, newcomer.Name); err != nil {
 			return err
 		}
 	}
 	return opts.promote(cmd, operator, voters)
+}
+
+// giveTeams puts an accepted approver into the teams of --team, if there are any.
+func (opts *accessAcceptOptions) giveTeams(cmd *cobra.Command, operator *operate.Operator, name string) error {
+	if len(opts.teams) == 0 {
+		return nil
+	}
+
+	receipt, err := operator.Do(cmd.Context(), operate.SetTeams(name, opts.teams))
+	if err != nil {
+		return fmt.Errorf("%s is accepted, but has not got its teams, which `bizra agent teams` sets: %w", name, err)
+	}
+	return done(cmd, receipt, "the teams of %s are now: %s", name, strings.Join(opts.teams, ", "))
 }
 
 // isOpenInvitation reports whether accepting a grant means accepting its newcomers.
@@ -123,6 +147,8 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 			return nil, usagef("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
 		case isOpenInvitation(g) && len(names) > 1:
 			return nil, usagef("%s is still an invitation: name it alone to wait for its newcomers", name)
+		case len(opts.teams) > 0 && (g.Role != string(grant.Approver) || g.Kind != string(grant.KindKey)):
+			return nil, usagef("--team is for an approver who waits: `bizra agent teams %s` sets other teams", name)
 		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
 			return nil, usagef("--replace is for a voter or a region, and %s has the role %s", name, g.Role)
 		}
@@ -225,6 +251,9 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 		question = fmt.Sprintf("Give %s the region's keys?", who)
 	case newcomer.Role == string(grant.Region):
 		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?", who, visible(newcomer.Label))
+	case newcomer.Role == string(grant.Approver) && len(newcomer.Teams) > 0:
+		question = fmt.Sprintf("Let %s approve calls for team %s, and those of the agents of %s?",
+			who, visible(strings.Join(newcomer.Teams, ", ")), visible(newcomer.Owner))
 	case newcomer.Role == string(grant.Approver):
 		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, visible(newcomer.Owner))
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-const invitedRoles = "voter, member, laptop, agent, reader, operator or region"
+const invitedRoles = "voter, member, laptop, agent, reader, approver, operator or region"
 
 type inviteOptions struct {
 	acceptOptions
@@ -49,17 +49,19 @@ secret. By default it works once, within an hour.
   laptop    a person's machine, with its agents
   agent     a program or a container that submits proofs
   reader    a person who reads entries and texts
+  approver  a reader who also decides about calls that wait: for a --team, or for the agents of an --owner
   operator  a person who changes voters, rules and access
   region    another organization's region
 
-Voters, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the fingerprint
-of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME". With --yes it
-accepts whoever comes first, even a thief of the line.
+Voters, approvers, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the
+fingerprint of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME".
+With --yes it accepts whoever comes first, even a thief of the line.
 
 "bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
   bizra invite laptop --name ada-laptop --owner ada --valid 3d
+  bizra invite approver --name fay --team finance
   bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
 		RunE: opts.onNode(opts.run),
 	}
@@ -67,7 +69,7 @@ accepts whoever comes first, even a thief of the line.
 	f := cmd.Flags()
 	f.StringVar(&opts.name, "name", "", "name of the invitation, and of whoever uses it (default: made up)")
 	f.StringVar(&opts.owner, "owner", "", "who is responsible for the agent or laptop (default: the name)")
-	addTeamFlag(cmd, &opts.teams, "the agents that join, also those of a laptop")
+	addTeamFlag(cmd, &opts.teams, "an approver, or for the agents that join, also those of a laptop")
 	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
 	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
 	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
@@ -102,6 +104,8 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 		return usagef("give either --uses N, or --reusable with --max N")
 	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
 		return usagef("--replace is for the invitation of one voter")
+	case role == grant.Approver && (opts.name == "" || opts.uses != 1):
+		return usagef("the record must say who approved: invite each approver alone, with the person's --name")
 	default:
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// passphraseVariable gives scripts a way to unlock the operator key of a context.
+// passphraseVariable gives scripts a way to unlock the operator key or the approver key of a context.
 const passphraseVariable = "BIZRA_PASSPHRASE"
 
 type loginOptions struct {
@@ -46,7 +46,7 @@ may also be in a file or in $BIZRA_INVITATION. The context is called FEDERATION/
 
 An operator also gets an operator key with a passphrase, which signs changes. Scripts set $BIZRA_PASSPHRASE. If the SSH
 agent has the key, no command asks. A new operator waits until the others accept the login. If you interrupt that, the
-same command continues.
+same command continues. An approver likewise gets a key for "bizra approve" and "bizra ui", and waits.
 
 With --federation, login uses the files of "bizra federation new". With only --node, it tells a context where its region
 is, after all voters that it knew have gone.`,
@@ -111,7 +111,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	line, err := invitation.Read(lineOrFile)
 	if err == nil {
-		err = line.For(grant.Operator, grant.Reader, grant.Agent)
+		err = line.For(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
 	}
 	if err != nil {
 		return usage.Mark(err)
@@ -136,7 +136,8 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	waits := func(name, fingerprint string) {
 		note(cmd, "Waiting to be accepted as %s. An operator runs: bizra access accept %s", fingerprint, visible(name))
 	}
-	user := login.User{Version: programVersion(), Passphrase: operatorPassphrase, Waits: waits}
+	ask := func() ([]byte, error) { return loginPassphrase(mine.Role) }
+	user := login.User{Version: programVersion(), Passphrase: ask, Waits: waits}
 	if err := mine.Redeem(cmd.Context(), line, user); err != nil {
 		return err
 	}
@@ -220,8 +221,13 @@ func shownLoginOf(c *login.Context, current string) shownLogin {
 
 func showLogin(cmd *cobra.Command, c *login.Context) error {
 	noteOverride(cmd)
-	return showf(cmd, shownLoginOf(c, c.Name), "Logged in to %s/%s as %s, with the role %s.\n",
-		c.Federation, c.Region, visible(c.Holder), c.Role)
+
+	next := ""
+	if c.IsApprover() {
+		next = "`bizra ui` shows the calls that wait for you in a browser, and `bizra approve` lists them here.\n"
+	}
+	return showf(cmd, shownLoginOf(c, c.Name), "Logged in to %s/%s as %s, with the role %s.\n%s",
+		c.Federation, c.Region, visible(c.Holder), c.Role, next)
 }
 
 // noteOverride warns of variables that outrank the current context.
@@ -270,26 +276,29 @@ func (opts *loginOptions) begin(cmd *cobra.Command, req login.Request) (*login.C
 
 	req.Name, _ = cmd.Flags().GetString("context")
 	req.OperatorKey = opts.operatorKey
-	req.Passphrase = newOperatorPassphrase
+	req.Passphrase = func() ([]byte, error) { return newLoginPassphrase(req.Role) }
 	return store.Begin(req)
 }
 
 // operatorPassphrase returns the passphrase of a context's operator key.
-func operatorPassphrase() ([]byte, error) {
+func operatorPassphrase() ([]byte, error) { return loginPassphrase(string(grant.Operator)) }
+
+// loginPassphrase returns the passphrase of the key that a context has for its role.
+func loginPassphrase(role string) ([]byte, error) {
 	if passphrase := os.Getenv(passphraseVariable); passphrase != "" {
 		return []byte(passphrase), nil
 	}
 
-	passphrase, err := askPassphrase("Passphrase for your operator key: ")
+	passphrase, err := askPassphrase("Passphrase for your " + role + " key: ")
 	if err != nil && !errors.Is(err, errInterrupted) {
 		return nil, fmt.Errorf("%w; a script can set $%s, or use an SSH agent", err, passphraseVariable)
 	}
 	return passphrase, err
 }
 
-// newOperatorPassphrase asks twice, because a typing error would lock the operator out.
-func newOperatorPassphrase() ([]byte, error) {
-	passphrase, err := operatorPassphrase()
+// newLoginPassphrase asks twice, because a typing error would lock the person out.
+func newLoginPassphrase(role string) ([]byte, error) {
+	passphrase, err := loginPassphrase(role)
 	if err != nil || os.Getenv(passphraseVariable) != "" {
 		return passphrase, err
 	}

@@ -147,8 +147,7 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 		if err != nil {
 			return false, err
 		}
-		role := held.RoleAt(now)
-		return role == grant.Reader || role == grant.Operator, nil
+		return held.IsLogin() && held.RoleAt(now) != "", nil
 	})
 	return err == nil && known
 }

@@ -52,7 +52,7 @@ const (
 	Reader   Role = "reader"
 	Agent    Role = "agent"
 	Laptop   Role = "laptop"
-	Approver Role = "approver" // the key that a laptop brings, or a token that sends approvals
+	Approver Role = "approver" // a login or a token that sends approvals, or the key that a laptop brings
 	Operator Role = "operator" // an operator's login or token, not the operator key
 	Region   Role = "region"   // a request to join the federation; it allows nothing in this region
 )
@@ -61,7 +61,7 @@ const (
 func (k Kind) Roles() []Role {
 	switch k {
 	case KindInvitation:
-		return []Role{Member, Voter, Reader, Agent, Laptop, Operator, Region}
+		return []Role{Member, Voter, Reader, Agent, Laptop, Approver, Operator, Region}
 	case KindKey:
 		return []Role{Member, Reader, Operator}
 	case KindToken:
@@ -92,8 +92,8 @@ const (
 // Purpose names a further key that a newcomer brings.
 type Purpose string
 
-// The purposes. A laptop may bring an approver key, and an operator must bring an operator key. A region must bring
-// log, cosign and operator keys, and may bring recovery and login keys.
+// The purposes. A laptop may bring an approver key, and an approver must. An operator must bring an operator key.
+// A region must bring log, cosign and operator keys, and may bring recovery and login keys.
 const (
 	ApproverKey Purpose = "approver"
 	OperatorKey Purpose = "operator"
@@ -143,7 +143,7 @@ type Grant struct {
 	Label     string
 	Keys      map[Purpose]federation.Key
 	Addresses []string
-	Agents    []string // ids of the agents that end with it; the first one has Key
+	Agents    []string // ids of the agents that end with it; the first one has Key, unless that is a login
 }
 
 // StateAt returns the state at a time.
@@ -178,6 +178,13 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 	default:
 		return ""
 	}
+}
+
+// IsLogin reports whether a person connects with the grant's key. The approver key of a laptop is no login, because it
+// would then approve calls alone.
+func (g *Grant) IsLogin() bool {
+	_, signsWithAnother := g.Keys[ApproverKey]
+	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
 }
 
 // Refusal returns the reason why the grant does not count at a time, or "" if it is active. See [Sentence].

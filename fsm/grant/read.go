@@ -84,17 +84,19 @@ func readInvite(data *pci.Object) Invite {
 	switch {
 	case invite.Max < 1 || invite.Max > HoldersMax:
 		data.Fault("data.max must be from 1 to %d", HoldersMax)
-	case len(invite.Teams) > 0 && !invite.Role.HasAgents():
-		data.Fault("only agents and laptops belong to teams")
+	case len(invite.Teams) > 0 && !invite.Role.HasAgents() && invite.Role != Approver:
+		data.Fault("only agents, laptops and approvers belong to teams")
 	case invite.Reusable && invite.Role != Member && invite.Role != Agent:
 		data.Fault("only invitations for members and agents can be reusable")
 	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.Waits()):
-		data.Fault("data.hold_ms is not for reusable invitations, nor for voters, operators and regions")
+		data.Fault("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
+	}
+
+	if invite.Role.HasAgents() || invite.Role == Approver {
+		invite.Owner = cmp.Or(invite.Owner, invite.Name)
 	}
 
 	if invite.Role.HasAgents() {
-		invite.Owner = cmp.Or(invite.Owner, invite.Name)
-
 		// The name becomes the id of an agent, which must not look like that of another kind of sender.
 		first, _, _ := strings.Cut(invite.Name, "-")
 		if first == "operator" || first == "approver" || first == "access" {
@@ -154,6 +156,8 @@ func (r Role) purposes() (needed, optional []Purpose) {
 	switch r {
 	case Laptop:
 		return nil, []Purpose{ApproverKey}
+	case Approver:
+		return []Purpose{ApproverKey}, nil
 	case Operator:
 		return []Purpose{OperatorKey}, nil
 	case Region:

@@ -16,8 +16,7 @@ var ErrEnded = errors.New("its access is not in force")
 // not learn of a revocation. Errors match [ErrUnknown] or [ErrEnded], or come from the state.
 type Grants struct{ State fsm.ViewOpener }
 
-// Login returns the reader or operator who connects with a key. No other key is a login. An approver's key in
-// particular is none, because it would then approve calls alone.
+// Login returns the reader, approver or operator who connects with a key. See [grant.Grant.IsLogin].
 func (g Grants) Login(key [32]byte) (Identity, error) {
 	found, err := fsm.Query(g.State, func(v *fsm.View) (*grant.Grant, error) { return v.GrantByKey(key) })
 	switch {
@@ -25,7 +24,7 @@ func (g Grants) Login(key [32]byte) (Identity, error) {
 		return Identity{}, ErrUnknown
 	case err != nil:
 		return Identity{}, err
-	case found.Role != grant.Reader && found.Role != grant.Operator:
+	case !found.IsLogin():
 		return Identity{}, ErrUnknown
 	}
 	return holderOf(found)

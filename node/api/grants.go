@@ -72,6 +72,7 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		Keys:       map[string]string{},
 		Addresses:  record.Addresses,
 		Agents:     record.Agents,
+		Teams:      record.Teams,
 	}
 
 	for purpose, key := range record.Keys {

@@ -219,7 +219,7 @@ func readFile(path string) ([]byte, error) {
 // Command returns the command that takes the line as its next argument. An agent's line has none, and gets "".
 func (l *Line) Command() string {
 	switch {
-	case l.Founding || l.Role == grant.Reader || l.Role == grant.Operator:
+	case l.Founding || l.Role == grant.Reader || l.Role == grant.Approver || l.Role == grant.Operator:
 		return "bizra login"
 	case l.Role == grant.Member || l.Role == grant.Voter:
 		return "bizra node --join"

@@ -17,7 +17,7 @@ import (
 // User is the person who logs in.
 type User struct {
 	Version    string                         // of the program
-	Passphrase func() ([]byte, error)         // of the operator key
+	Passphrase func() ([]byte, error)         // of the operator key or the approver key
 	Waits      func(name, fingerprint string) // is called if operators must accept the login first
 }
 
@@ -44,13 +44,13 @@ func (c *Context) redeem(ctx context.Context, line *invitation.Line, user User) 
 
 	who := enroll.Newcomer{Key: key}
 	public := [][32]byte{key.Public()}
-	if c.IsOperator() {
-		operator, err := c.OperatorKey(user.Passphrase)
+	if purpose, path := c.secondKey(); purpose != "" {
+		second, err := c.openSigner(path, user.Passphrase)
 		if err != nil {
 			return err
 		}
-		who.Keys = map[grant.Purpose]pci.Signer{grant.OperatorKey: operator}
-		public = append(public, invitation.WithPurpose(grant.OperatorKey, operator.Public()))
+		who.Keys = map[grant.Purpose]pci.Signer{purpose: second}
+		public = append(public, invitation.WithPurpose(purpose, second.Public()))
 	}
 
 	h, err := NewHost(key, user.Version)

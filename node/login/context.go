@@ -23,6 +23,7 @@ const (
 	fileRecord        = "context.json"
 	fileLoginKey      = "login.key"
 	fileOperatorKey   = "operator.key"
+	fileApproverKey   = "approver.key"
 	fileDocument      = "federation.json"
 	fileVoters        = "voters.json"
 	fileFirstDocument = "federation-at-login.json"
@@ -52,10 +53,10 @@ type Context struct {
 
 	Name string
 
-	store    Store
-	dir      string
-	isNew    bool       // this process has made its keys
-	operator pci.Signer // once it is open
+	store  Store
+	dir    string
+	isNew  bool       // this process has made its keys
+	signer pci.Signer // the operator key or the approver key, once it is open
 }
 
 // Path returns the path of a file in the context's private folder.
@@ -142,20 +143,42 @@ func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
 		return nil, fmt.Errorf("only an operator can do this, but you are logged in to %s as %s: "+
 			"ask an operator, or choose another login with --context", c.Name, c.Role)
 	}
-	if c.operator != nil {
-		return c.operator, nil
+	return c.openSigner(c.OperatorKeyPath(), ask)
+}
+
+// ApproverKeyPath returns the file of the key with which an approver decides about calls.
+func (c *Context) ApproverKeyPath() string { return c.Path(fileApproverKey) }
+
+// IsApprover reports whether the context has an approver key.
+func (c *Context) IsApprover() bool { return c.Role == string(grant.Approver) }
+
+func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signer, error) {
+	if c.signer != nil {
+		return c.signer, nil
 	}
 
-	key, err := keyfile.Open(c.OperatorKeyPath()+".pub", ask)
+	key, err := keyfile.Open(path+".pub", ask)
 	inAgent := err == nil && keyfile.Check(key) == nil
 	if !inAgent {
-		if key, err = keyfile.Open(c.OperatorKeyPath(), ask); err != nil {
-			return nil, fmt.Errorf("open the operator key of %s: %w", c.Name, err)
+		if key, err = keyfile.Open(path, ask); err != nil {
+			return nil, fmt.Errorf("open the %s key of %s: %w", c.Role, c.Name, err)
 		}
 	}
 
-	c.operator = key
+	c.signer = key
 	return key, nil
+}
+
+// secondKey returns the purpose and the file of the key that signs beside the login key. Both are "" if there is none.
+func (c *Context) secondKey() (grant.Purpose, string) {
+	switch {
+	case c.IsOperator():
+		return grant.OperatorKey, c.OperatorKeyPath()
+	case c.IsApprover():
+		return grant.ApproverKey, c.ApproverKeyPath()
+	default:
+		return "", ""
+	}
 }
 
 // IsOperator reports whether the context has an operator key.

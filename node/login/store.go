@@ -150,7 +150,7 @@ type Request struct {
 	LoginKey *pci.PrivateKey
 	// OperatorKey is the file of an operator's existing key. The context refers to it, and makes no copy.
 	OperatorKey string
-	// Passphrase returns the passphrase for a new operator key. It is called only for an operator without OperatorKey.
+	// Passphrase returns the passphrase for a new key: of an approver, or of an operator without OperatorKey.
 	Passphrase func() ([]byte, error)
 }
 
@@ -201,7 +201,7 @@ func (s Store) resume(name, origin string) (*Context, error) {
 // create writes the context to a hidden folder, and then gives that its name.
 func (c *Context) create(req Request) (err error) {
 	var passphrase []byte
-	needsKey := c.IsOperator() && req.OperatorKey == ""
+	needsKey := (c.IsOperator() || c.IsApprover()) && req.OperatorKey == ""
 	if needsKey {
 		if passphrase, err = req.Passphrase(); err != nil {
 			return err
@@ -217,7 +217,8 @@ func (c *Context) create(req Request) (err error) {
 	defer os.RemoveAll(c.dir)
 
 	if needsKey {
-		c.operator, err = keyfile.Create(c.Path(fileOperatorKey), passphrase)
+		_, path := c.secondKey()
+		c.signer, err = keyfile.Create(path, passphrase)
 	} else if req.OperatorKey != "" {
 		c.OperatorKeyFile, err = filepath.Abs(req.OperatorKey)
 	}

@@ -26,6 +26,7 @@ type Grant struct {
 	Keys      map[string]string `json:"keys,omitempty"`     // further public keys, by purpose
 	Addresses []string          `json:"addresses,omitempty"`
 	Agents    []string          `json:"agents,omitempty"`
+	Teams     []string          `json:"teams,omitempty"` // of its approver, or of its future agents
 }
 
 // Grants is one page of a region's grants, sorted by name.
