@@ -21,6 +21,7 @@ func (c *Client) Approvals(ctx context.Context, agentID string) (*Approvals, err
 type Grant struct {
 	Call    string // id of the call, as the hook's denial shows it
 	AgentID string // agent that made the call
+	Request int64  // entry of the call's request, which rules with `by` need; see [GrantFor]
 	Effects []effect.Effect
 	Until   time.Time // at most 30 days from now
 	Once    bool      // it is valid for one transition only
@@ -30,8 +31,8 @@ type Grant struct {
 	Rule string
 }
 
-// Payload returns the payload to sign. The signer must be an operator of the region, or an agent that an operator
-// registered as an approver for the same owner. If there is no answer, submit the same grant again: the region
+// Payload returns the payload to sign. The signer must be an operator of the region or an approver of the agent's
+// owner, unless a rule says who. If there is no answer, submit the same grant again: the region
 // recognizes it by its call and Until, and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
 	fields := map[string]any{"agent_id": g.AgentID, "call": g.Call}
@@ -44,6 +45,9 @@ func (g Grant) Payload() (*Payload, error) {
 		fields["effects"] = membersOf(effect.Normalize(g.Effects))
 		fields["until"] = g.Until.UnixMilli()
 		fields["once"] = g.Once
+		if g.Request != 0 {
+			fields["request"] = g.Request
+		}
 	}
 
 	data, err := pci.FromGo(fields)
@@ -71,7 +75,8 @@ func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*Receipt, erro
 	return c.signAndSubmit(ctx, p, s)
 }
 
-// EndApproval ends the approval of a call. The sender is the agent itself, or somebody who may approve its calls. The
+// EndApproval ends the approval of a call. From the agent itself, it also withdraws the call's request. From somebody
+// who may approve its calls, it rejects that request, like [Client.Reject]. The
 // region also accepts it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval
 // returns a receipt and no error.
 func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*Receipt, error) {

@@ -1,0 +1,133 @@
+package wire
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// ShortIDDigits is the length of the id of a call that people see and type.
+const ShortIDDigits = 12
+
+// ShortID returns the beginning of a call's id.
+func ShortID(call string) string { return call[:min(len(call), ShortIDDigits)] }
+
+// Request is a call that has asked for a person's approval. An agent shares its requests with its replicas.
+type Request struct {
+	Call  string               `json:"call"`  // id of the call, 64 hexadecimal digits
+	State outcome.RequestState `json:"state"` // waiting, approved, rejected or expired
+	Until outcome.Time         `json:"until"` // when that state ends, by the region's clock
+	Entry int64                `json:"entry"` // index of the entry that asked; a decision names it
+	Asked outcome.Time         `json:"asked"`
+
+	AgentID string `json:"agent_id"` // of the replica that asked
+	Name    string `json:"name"`     // that its replicas share, or else its id
+	Owner   string `json:"owner"`
+	Session string `json:"session,omitempty"`
+
+	Tool    string          `json:"tool,omitempty"`
+	Effects []effect.Effect `json:"effects,omitempty"`
+	Rules   []string        `json:"rules,omitempty"`   // all that ask; none if only the agent's machine does
+	Message string          `json:"message,omitempty"` // of these rules
+	By      []string        `json:"by,omitempty"`      // owner or team:NAME; the approver must satisfy all
+
+	// Hidden is true if the caller may not see the amounts, the text and the memory.
+	Hidden  bool             `json:"hidden,omitempty"`
+	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+	Salt    string           `json:"salt,omitempty"`
+	Text    string           `json:"text,omitempty"`   // missing if the agent did not send it, or it is erased
+	Memory  *RequestedMemory `json:"memory,omitempty"` // set if the call would store the text as a memory
+
+	Approver string `json:"approver,omitempty"` // agent_id of who approved or rejected the call
+	Decided  int64  `json:"decided,omitempty"`  // index of the entry that did
+	Once     bool   `json:"once,omitempty"`     // the approval is for one use
+	Reason   string `json:"reason,omitempty"`   // of the rejection, unless it is erased
+}
+
+// RequestedMemory has what the id of a waiting memory covers besides its text.
+type RequestedMemory struct {
+	Scope    string       `json:"scope"`
+	Replaces string       `json:"replaces,omitempty"`
+	Sources  []string     `json:"sources,omitempty"`
+	Until    outcome.Time `json:"until,omitzero"`
+}
+
+// Requests is one page of requests, sorted by agent. It can be empty although more follow.
+type Requests struct {
+	Requests []Request `json:"requests"`
+	Next     string    `json:"next,omitempty"` // the `after` of the next page; missing on the last
+}
+
+// RequestText is the JSON in [Request.Text]. The agent wrote it, so escape it before you show it.
+type RequestText struct {
+	Tool    string          `json:"tool"`
+	Folder  string          `json:"folder,omitempty"`
+	Context json.RawMessage `json:"context,omitempty"`
+	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
+}
+
+// ErrNoText is returned for a request whose text was not sent, is erased, or is hidden from the caller.
+var ErrNoText = errors.New("the region does not show the arguments of this call")
+
+// NeedsTeam reports whether a rule demands the signature of a team. Such an approval must be for one use.
+func (r *Request) NeedsTeam() bool {
+	return slices.ContainsFunc(r.By, func(by string) bool { return strings.HasPrefix(by, effect.TeamPrefix) })
+}
+
+// Verify checks that the call's id is the digest of the text, if there is a text. An approver signs the id, so a node
+// cannot show one call and get another approved.
+func (r *Request) Verify() error {
+	if r.Text == "" {
+		return nil
+	}
+
+	text := detached.Text{Text: r.Text}
+	hasSalt := pci.DecodeHex(text.Salt[:], r.Salt)
+	sum := text.Sum()
+	call := hex.EncodeToString(sum[:])
+	if m := r.Memory; m != nil {
+		store := memory.Store{Scope: m.Scope, Text: sum, Replaces: m.Replaces, Sources: m.Sources, Until: int64(m.Until)}
+		call = store.Call()
+	}
+
+	if !hasSalt || call != r.Call {
+		return fmt.Errorf("the text of call %q does not match its id: do not approve it, and tell an operator",
+			ShortID(r.Call))
+	}
+	return nil
+}
+
+// Details returns what the call would do, after [Request.Verify]. The arguments of a memory are its text and the fields
+// of [RequestedMemory]. The error is [ErrNoText] without a text. After any other error, do not approve the call.
+func (r *Request) Details() (*RequestText, error) {
+	if r.Text == "" {
+		return nil, ErrNoText
+	}
+	if err := r.Verify(); err != nil {
+		return nil, err
+	}
+
+	if r.Memory != nil {
+		args, err := json.Marshal(struct {
+			Text string `json:"text"`
+			*RequestedMemory
+		}{r.Text, r.Memory})
+		return &RequestText{Tool: effect.MemoryTool, Args: args}, err
+	}
+
+	var details RequestText
+	if err := json.Unmarshal([]byte(r.Text), &details); err != nil || details.Tool != r.Tool {
+		return nil, fmt.Errorf("the text of call %q does not describe a call of %.80q: do not approve it",
+			ShortID(r.Call), r.Tool)
+	}
+	return &details, nil
+}
