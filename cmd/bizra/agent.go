@@ -330,17 +330,9 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 // printGaps prints a line for each range of records that the region has not received from a machine.
 func printGaps(w io.Writer, machine *client.Numbering) {
 	for _, gap := range machine.Gaps {
-		missing := fmt.Sprintf("records %d to %d are missing", gap.First, gap.Last)
-		switch gap.Last {
-		case gap.First:
-			missing = fmt.Sprintf("record %d is missing", gap.First)
-		case 0:
-			missing = fmt.Sprintf("it began to count anew, so records from %d on may be missing", gap.First)
-		}
-
 		since := describe.LogTime(gap.Since.String())
 		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",
-			visible(machine.AgentID), machine.Machine, missing, since)
+			visible(machine.AgentID), machine.Machine, describe.Gap(gap), since)
 	}
 }
 

@@ -43,12 +43,16 @@ that an agent claims, not the text.
 
   allowed     no rule was against it            denied       by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
+  rejected    by a person                       expired      nobody decided in time
   would deny  in the mode "observe"             unchecked    the agent CLI did not ask
   asked       this attempt only asked for an approval, and another one has the outcome
   not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
   …, failed   it ran, and its tool reported a fault or its output shows a failed check
   …, refused  a person refused it in the agent CLI
   …, not run  the agent CLI did not run it
+
+RULE begins with its layer, as in "region/refunds", unless it is the federation's. A rule with "(trial)" would have
+denied the call or asked, but is only recorded.
 
 A request to a model shows its tier, its tokens and its cost. "--tool model" selects these calls.
 
@@ -58,6 +62,7 @@ beside it.
 Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
 		`  bizra log --since 2h --denied
   bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
+  bizra log --rule region/refunds --since 7d
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newLogShowCommand())
@@ -65,7 +70,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	opts.addNodeFlag(cmd)
 	opts.addCallFilters(cmd)
 	f := cmd.Flags()
-	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied or wait for a person")
+	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied, rejected or expired, or wait for a person")
 	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
 	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
 	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
@@ -86,6 +91,7 @@ type callFilterOptions struct {
 	decision      string
 	by            string
 	tool          string
+	rule          string
 	session       string
 	text          string
 }
@@ -106,8 +112,9 @@ func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
 	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
 	restrict(cmd, "decision", &opts.decision, "it must be one of "+decisions,
 		oneOf(append(client.CallDecisions(), "")...))
-	f.StringVar(&opts.by, "by", "", "only calls that this person approved; \"click\" means in the agent CLI")
+	f.StringVar(&opts.by, "by", "", "only calls that this person decided; \"click\" means in the agent CLI")
 	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
+	f.StringVar(&opts.rule, "rule", "", "only calls that this rule decided, or would have decided on trial")
 	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
 	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
 }
@@ -115,7 +122,7 @@ func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
 // filters reports whether any filter is set.
 func (opts *callFilterOptions) filters() bool {
 	return cmp.Or(opts.since, opts.until, opts.recordedSince, opts.agent, opts.person, opts.effect, opts.decision,
-		opts.by, opts.tool, opts.session, opts.text) != ""
+		opts.by, opts.tool, opts.rule, opts.session, opts.text) != ""
 }
 
 // callQuery returns the query from the filters on the command line.
@@ -127,6 +134,7 @@ func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query 
 		Decision: opts.decision,
 		By:       opts.by,
 		Tool:     opts.tool,
+		Rule:     opts.rule,
 		Session:  opts.session,
 		Text:     opts.text,
 	}
@@ -369,7 +377,7 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	for i := range calls {
 		c := &calls[i]
 		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
-			cmp.Or(c.Command, c.Tool), mainEffect(c), callOutcome(c), c.Rule)
+			describe.Command(c), mainEffect(c), callOutcome(c), describe.RulesOf(c))
 	}
 
 	if first {

@@ -224,7 +224,8 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("subagent", "%s", s.Subagent)
 	line("folder", "%s", format.Tilde(s.Folder))
 	line("tool", "%s", s.Tool)
-	line("input", "%s", s.Input)
+	line("input", "%s", cmp.Or(string(s.Input), s.Arguments))
+	line("purpose", "%s", s.Description)
 	s.writeModel(line)
 	source := ""
 	// Without a record, the guard of this machine has not seen the call.
@@ -243,7 +244,9 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)
 	line("decision", "%s", callOutcome(s.Call))
-	line("rule", "%s", s.Rule)
+	line("rule", "%s", describe.RulesOf(s.Call))
+	line("cleared", "%s", describe.Cleared(s.Call))
+	line("amounts", "%s", describe.Amounts(s.Call))
 	line("matched", "%s", s.Part)
 	line("message", "%s", s.Message)
 	s.writeApproval(line)
@@ -253,6 +256,10 @@ func (s *shownCall) writeTo(w io.Writer) {
 
 func (s *shownCall) writeApproval(line lineFunc) {
 	switch {
+	case s.Decision == client.CallRejected:
+		line("approval", "rejected by %s", cmp.Or(s.ApprovedBy, s.Approver, "a person"))
+	case s.Decision == client.CallExpired:
+		line("approval", "none: nobody decided in time")
 	case s.Approver == store.ApprovalClick:
 		line("approval", "not signed: the agent CLI reported that the call ran after its question")
 	case s.Standing:

@@ -53,6 +53,7 @@ func (a args) activity() wire.ActivityQuery {
 		Effect:        a["effect"],
 		By:            a["by"],
 		Tool:          a["tool"],
+		Rule:          a["rule"],
 		Session:       a["session"],
 		Result:        a["result"],
 		Text:          a["text"],

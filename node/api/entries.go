@@ -164,6 +164,9 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			if wantsReason && s.addTexts(index, &shown.Sent.Reason) {
 				reasons++
 			}
+			if shown.Sent != nil && shown.To == "computing" {
+				shown.Sent.Description = s.shortDescription(e)
+			}
 			page.Entries = append(page.Entries, shown)
 		}
 
@@ -181,11 +184,55 @@ func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
 
 		shown := v.entryOf(r, e, attested)
 		if shown.Sent != nil {
-			shown.Sent.Description = textOf(e.Envelope.Payload.Data.At("meta", "description"))
-			s.addTexts(e.Index, &shown.Sent.Reason, &shown.Sent.Description)
+			s.addAllTexts(e, shown.Sent)
 		}
 		return jsonReply(shown, nil)
 	})
+}
+
+// Limits for each entry of a list, in bytes.
+const (
+	listedTextsMax       = 8 << 10 // that are read
+	listedDescriptionMax = 200     // that are returned
+)
+
+// shortDescription returns the beginning of a step's description. The texts of an entry are read together, so it
+// returns only the digest if they may be long.
+func (s *Server) shortDescription(entry *fsm.Entry) string {
+	data := entry.Envelope.Payload.Data
+	var size int64
+	for _, digest := range detached.In(data) {
+		size += digest.BytesMax()
+	}
+
+	description := textOf(data.At("meta", "description"))
+	if size <= listedTextsMax {
+		s.addTexts(entry.Index, &description)
+	}
+	return format.Clip(description, listedDescriptionMax)
+}
+
+// addAllTexts adds the texts that a list leaves out.
+func (s *Server) addAllTexts(entry *fsm.Entry, sent *wire.Sent) {
+	data := entry.Envelope.Payload.Data
+	if input, has := data.Get("input"); has {
+		sent.Input = input.Canonical()
+		if digest, isDetached := detached.ParseDigest(input); isDetached {
+			sent.Input = digest.String()
+		}
+	}
+
+	sent.Description = textOf(data.At("meta", "description"))
+	request := textOf(data.At("request"))
+	s.addTexts(entry.Index, &sent.Reason, &sent.Description, &sent.Input, &request)
+	if request == "" {
+		return
+	}
+
+	sent.Input = request
+	if asked, err := pci.Parse([]byte(request), pci.Limits{}); err == nil {
+		sent.Input = asked.At("args").Canonical()
+	}
 }
 
 // addTexts replaces digests by the texts beside an entry. The digests stay if this node cannot read the texts.

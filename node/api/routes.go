@@ -238,6 +238,7 @@ func (s *Server) activityRoutes() []route {
 		{"effect", "Only calls with these effects, such as `delete`"},
 		{"by", "Only calls that this person or agent approved"},
 		{"tool", "Only calls of this tool"},
+		{"rule", "Only calls that this rule decided, or would have decided on trial"},
 		{"session", "Only calls in this session"},
 		{"result", "Only calls with this result"},
 		{"text", "Only calls with these words; `ord*` matches all words that begin with `ord`"},

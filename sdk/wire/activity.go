@@ -15,6 +15,8 @@ const (
 	CallWaiting   = "waiting"   // for a person's approval; the call did not run
 	CallAsked     = "asked"     // this attempt only asked for an approval; another attempt has the outcome
 	CallApproved  = "approved"  // by a person
+	CallRejected  = "rejected"  // by a person, after it waited
+	CallExpired   = "expired"   // it waited, and nobody decided in time
 	CallObserved  = "observed"  // it ran although a rule matched, because the hook only observes or was changed
 	CallUnchecked = "unchecked" // it ran, and the agent CLI had not asked
 	CallUnjudged  = "unjudged"  // the region recorded it without applying the rules; it may have run
@@ -23,15 +25,21 @@ const (
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
 	return []string{
-		CallAllowed, CallDenied, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked, CallUnjudged,
+		CallAllowed, CallDenied, CallWaiting, CallAsked, CallApproved, CallRejected, CallExpired, CallObserved,
+		CallUnchecked, CallUnjudged,
 	}
+}
+
+// IsStopped reports whether a decision is a final no.
+func IsStopped(decision string) bool {
+	return decision == CallDenied || decision == CallRejected || decision == CallExpired
 }
 
 // Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that
 // uses an SDK.
 //
-// A region knows only what agents sign. It does not know Folder, Project, Command, Part and Approve: only the agent's
-// own machine has them.
+// A region knows only what agents sign. It does not know Folder, Project, Command and Part: only the agent's own
+// machine has them.
 type Call struct {
 	ID     string `json:"id"`     // index of the call's entry, or an id in the log of this machine
 	Number int64  `json:"number"` // grows with each call that the index gets; see [ActivityQuery.After]
@@ -62,6 +70,17 @@ type Call struct {
 	// the effect that the rule matched; without a rule, the most severe one
 	Main *effect.Effect `json:"main,omitempty"`
 
+	// What the agent gave to the region's rules, beside the effects.
+	JudgedTool string           `json:"judged_tool,omitempty"` // data.tool; without one, Tool is the operation
+	Cleared    []string         `json:"cleared,omitempty"`     // ids of the conditions that were false
+	Amounts    map[string]int64 `json:"amounts,omitempty"`     // in millionths, by argument
+
+	// These texts can be erased, so no index has them. A client adds them from the call's entry.
+	Arguments   string `json:"arguments,omitempty"` // JSON; only of a call without a command
+	Description string `json:"description,omitempty"`
+
+	Trials []string `json:"trials,omitempty"` // the rules on trial that would have denied the call, or asked
+
 	Decision string `json:"decision"`
 	Rule     string `json:"rule,omitempty"` // or the check that refused the call
 	Gate     Gate   `json:"gate,omitempty"` // that refused the call, unless a rule did
@@ -69,10 +88,12 @@ type Call struct {
 	Part     string `json:"part,omitempty"` // part of the command that the rule matched
 	// "click" if approved in the agent CLI, otherwise the agent_id of the signer
 	Approver string `json:"approver,omitempty"`
-	// ApprovedBy is the person whose key signed the approval, such as "ada@laptop".
+	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@laptop".
 	ApprovedBy string `json:"approved_by,omitempty"`
 	Standing   bool   `json:"standing,omitempty"` // that person approved the rule for the whole project, not this call
 	Approve    string `json:"approve,omitempty"`  // argument for `bizra approve`, if the call waits
+	Request    string `json:"request,omitempty"`  // id of the call, if it asked the region's approvers
+	Expires    string `json:"expires,omitempty"`  // when its wait ends
 
 	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty while there is none
 	TookMillis int64  `json:"took_ms,omitempty"`
@@ -123,13 +144,14 @@ type AgentCalls struct {
 	Last    string `json:"last"` // time of the newest call
 }
 
-// CallCount is the number of calls in one time step with the same agent, decision, rule and labels.
+// CallCount is the number of calls in one time step with the same agent, decision, rule, labels and trials.
 type CallCount struct {
 	At       string        `json:"at"` // start of the time step
 	AgentID  string        `json:"agent_id"`
 	Decision string        `json:"decision"`
 	Rule     string        `json:"rule,omitempty"`
 	Labels   effect.Labels `json:"labels,omitempty"` // of all effects of the call
+	Trials   string        `json:"trials,omitempty"` // names of rules on trial, with spaces between them
 	Calls    int64         `json:"calls"`
 }
 
@@ -154,6 +176,7 @@ type ActivityQuery struct {
 	Effect       string // words of effects, such as "delete" or "production"; the call must have all of them
 	By           string // "click" or the agent_id of the approver
 	Tool         string
+	Rule         string // that decided, or would have decided on trial
 	Session      string
 	Result       string
 	Text         string // words of the command, the folder or another text; "ord*" matches all words with this prefix

@@ -129,17 +129,19 @@ func (c *Claims) ReadResource(data pci.Value) {
 }
 
 // Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no
-// voter. A list has such digests too, except for the reasons of its first four rollbacks.
+// voter. A list has such digests too, except for the reasons of its first four rollbacks and for short descriptions.
 type Sent struct {
 	Operation string `json:"operation,omitempty"`
 	Type      string `json:"operation_type,omitempty"`
 	// of a branch, a pattern or a voter, or the agent or owner that an action is about
-	Name        string          `json:"name,omitempty"`
-	Reason      string          `json:"reason,omitempty"`
-	Description string          `json:"description,omitempty"` // not in lists
-	Effects     []effect.Effect `json:"effects,omitempty"`
-	Model       string          `json:"model,omitempty"` // of a model call
-	Tier        string          `json:"tier,omitempty"`  // of that model's backend
+	Name        string `json:"name,omitempty"`
+	Reason      string `json:"reason,omitempty"`
+	Description string `json:"description,omitempty"` // in lists only for calls, and shortened
+	// JSON; for a call that asks for an approval, the arguments in its request; not in lists
+	Input   string          `json:"input,omitempty"`
+	Effects []effect.Effect `json:"effects,omitempty"`
+	Model   string          `json:"model,omitempty"` // of a model call
+	Tier    string          `json:"tier,omitempty"`  // of that model's backend
 }
 
 // Entries is one page of entries.

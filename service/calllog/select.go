@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Source lists calls: a [Log] those of this machine, [client.Calls] those of a region.
@@ -27,7 +28,7 @@ func (f *Filter) selects(c *client.Call) bool {
 	if f.Folder != "" && c.Folder != f.Folder && !strings.HasPrefix(c.Folder, strings.TrimSuffix(f.Folder, "/")+"/") {
 		return false
 	}
-	if f.Denied && c.Decision != client.CallDenied && c.Decision != client.CallWaiting {
+	if f.Denied && !wire.IsStopped(c.Decision) && c.Decision != client.CallWaiting {
 		return false
 	}
 	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)

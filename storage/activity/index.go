@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 16               // version of the tables; an index with another one is rebuilt
+	formVersion   = 17               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -63,8 +63,8 @@ CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE VIRTUAL TABLE words USING fts5 (facets, text, content='', contentless_delete=1, prefix='1 2');
 CREATE TABLE counts ( -- calls of five minutes
-	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, n INTEGER NOT NULL,
-	PRIMARY KEY (slot, agent, decision, rule, labels)
+	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
+	PRIMARY KEY (slot, agent, decision, rule, labels, trials)
 ) WITHOUT ROWID;
 CREATE TABLE scores ( -- sums over the steps of five minutes that the region accepted
 	slot INTEGER PRIMARY KEY, steps INTEGER NOT NULL,

@@ -341,6 +341,8 @@ func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
 		return w.result(entry)
 	case actionName == action.FederationAdopt:
 		return w.newRules(entry, entry.Envelope.Sender.AgentID, number(data, "version"))
+	case actionName == action.RegionRules:
+		return w.regionCall(entry, entry.Envelope.Sender.AgentID, "replaced the region's own rules")
 	case actionName == action.RegionRecover:
 		return w.regionCall(entry, entry.Envelope.Sender.AgentID,
 			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
@@ -449,7 +451,9 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 		Result:   meta.Result,
 	}}
 
-	row.Tool = cmp.Or(row.Tool, text(data, "operation"))
+	row.addClaims(data)
+	row.Trials = receipt.Trials
+	row.Tool = cmp.Or(row.JudgedTool, row.Tool, text(data, "operation"))
 	row.Session = cmp.Or(row.Session, text(data, "session"))
 
 	// The registered owner comes first, because the name in the proof is only the agent's claim.
@@ -491,14 +495,33 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	return w.Add(at, row)
 }
 
+// addClaims adds what a step gives to the rules, beside its effects. The state machine has checked the sizes.
+func (r *Row) addClaims(data pci.Value) {
+	r.JudgedTool = text(data, "tool")
+	for _, id := range data.At("cleared").Elems() {
+		r.Cleared = append(r.Cleared, id.String())
+	}
+
+	if amounts := data.At("amounts").Fields(); len(amounts) > 0 {
+		r.Amounts = map[string]int64{}
+		for _, amount := range amounts {
+			r.Amounts[amount.Name] = number(amount.Value)
+		}
+	}
+}
+
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
 // says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	meta := wire.ReadCallMeta(data)
 	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
-	if ruling != nil && ruling.Rule != "" {
+	if ruling != nil {
 		r.Rule = ruling.Rule
+	}
+
+	// A rule about agents or tools names no effect.
+	if r.Rule != "" && ruling.Effect != (effect.Effect{}) {
 		r.Main = &ruling.Effect
 	} else if len(r.Effects) > 0 {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
@@ -624,6 +647,12 @@ func (r *Row) addProof(of *Row) {
 
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
 	r.Standing = of.Standing
+	r.JudgedTool = of.JudgedTool
+	r.Cleared = of.Cleared
+	r.Amounts = of.Amounts
+	if of.Trials != nil {
+		r.Trials = of.Trials
+	}
 
 	// The region refused the call for a reason that the hook did not know.
 	if of.Decision == wire.CallDenied && r.Decision == wire.CallAllowed {

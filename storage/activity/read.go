@@ -25,6 +25,7 @@ const (
 	facetEffect   = 'e'
 	facetApprover = 'b'
 	facetTool     = 't'
+	facetRule     = 'u'
 	facetSession  = 's'
 	facetResult   = 'r'
 )
@@ -50,6 +51,8 @@ func facetsOf(c *wire.Call) string {
 	add(facetPerson, c.Person)
 	add(facetApprover, c.Approver, c.ApprovedBy)
 	add(facetTool, c.Tool)
+	add(facetRule, c.Rule)
+	add(facetRule, c.Trials...)
 	add(facetSession, c.Session)
 	add(facetResult, c.Result)
 	for _, e := range c.Effects {
@@ -88,6 +91,7 @@ func match(q *wire.ActivityQuery) string {
 		{facetDecision, q.Decision},
 		{facetApprover, q.By},
 		{facetTool, q.Tool},
+		{facetRule, q.Rule},
 		{facetSession, q.Session},
 		{facetResult, q.Result},
 	} {
@@ -210,8 +214,8 @@ const countedMax = 100_000 // calls, for a list of agents
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)
 	return search(ctx, x, `SELECT a.agent, n, denied, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
-			SELECT agent, count(*) AS n, sum(decision = 'denied') AS denied, sum(decision = 'waiting') AS waiting,
-				max(ran) AS newest
+			SELECT agent, count(*) AS n, sum(decision IN ('denied', 'rejected', 'expired')) AS denied,
+				sum(decision = 'waiting') AS waiting, max(ran) AS newest
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
 		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, &a.Person, &a.Last}
@@ -224,14 +228,14 @@ const CountsMax = 20_000
 // ErrTooMany indicates that the result would be too long.
 var ErrTooMany = errors.New("there are too many counts: choose a longer step or a shorter time")
 
-// Counts counts the calls between two times for each time step, agent, decision, rule and set of labels. The step must
+// Counts counts the calls between two times for each time step, agent, decision, rule, labels and trials. The step must
 // be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, sum(n) AS calls
-		FROM counts
-		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, trials,
+		sum(n) AS calls FROM counts
+		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
-			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Calls}
+			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Trials, &c.Calls}
 		})
 }
 

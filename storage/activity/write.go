@@ -80,8 +80,8 @@ func indexedOf(c *wire.Call) indexed { return indexed{facetsOf(c), textOf(c)} }
 
 // count is the key of the table counts.
 type count struct {
-	slot                          int64
-	agent, decision, rule, labels string
+	slot                                  int64
+	agent, decision, rule, labels, trials string
 }
 
 // Write changes the index in one transaction. Transactions of several processes run one after another.
@@ -120,8 +120,8 @@ func (w *Writer) flush() {
 		w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, ran, is.facets, is.text)
 	}
 	for c, n := range w.counts {
-		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
-			c.agent, c.decision, c.rule, c.labels, n)
+		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
+			c.agent, c.decision, c.rule, c.labels, c.trials, n)
 	}
 	w.flushScores()
 }
@@ -337,7 +337,8 @@ func slotOf(at time.Time) int64 { return at.UnixMilli() / StepMin.Milliseconds()
 
 func (w *Writer) count(r *Row, n int64) {
 	labels := string(effect.LabelsOf(r.Effects))
-	w.counts[count{slotOf(time.UnixMilli(r.Ran / numbersPerMilli)), r.AgentID, r.Decision, r.Rule, labels}] += n
+	slot := slotOf(time.UnixMilli(r.Ran / numbersPerMilli))
+	w.counts[count{slot, r.AgentID, r.Decision, r.Rule, labels, strings.Join(r.Trials, " ")}] += n
 }
 
 // Change changes a call and stores it. It does nothing if r is nil.

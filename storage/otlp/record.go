@@ -61,7 +61,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 
 	switch call.Decision {
-	case wire.CallDenied, wire.CallWaiting, wire.CallObserved:
+	case wire.CallDenied, wire.CallRejected, wire.CallExpired, wire.CallWaiting, wire.CallObserved:
 		// A rule matched, or a check failed.
 		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		record.SeverityText = "WARN"
@@ -103,6 +103,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
+	attrs.addList("bizra.trials", call.Trials)
 
 	if call.Entry != nil {
 		attrs.set("bizra.entry", number(*call.Entry))

@@ -14,7 +14,7 @@ import (
 func activityValues(q ActivityQuery) url.Values {
 	return query(
 		"agent", q.Agent, "person", q.Person, "decision", q.Decision, "effect", q.Effect, "by", q.By,
-		"tool", q.Tool, "session", q.Session, "result", q.Result, "text", q.Text,
+		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
 		"since", moment(q.Since), "until", moment(q.Until), "recorded_since", moment(q.RecordedSince),
 		"before", number(q.Before), "after", number(q.After), "limit", number(q.Limit),
 	)

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -13,7 +12,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the
@@ -175,26 +176,43 @@ func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*Ent
 	})
 }
 
-// AddCommands adds the commands of steps that did not come from an agent CLI, if the region has them as texts. The
+// AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these texts. The
 // token is the same as for [Client.Texts]. It stops if the region does not answer, or does not show them.
 func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 	for i := range calls {
 		call := &calls[i]
-		if call.Command != "" || call.Host != "" || call.Digest == "" { // the command of an agent CLI is on its machine
+		staysOnMachine := call.Host != "" && call.Request == ""
+		if call.Command != "" || call.Digest == "" || staysOnMachine {
 			continue
 		}
 
-		texts, err := c.Texts(ctx, call.Digest, token)
-		if err != nil && !errors.Is(err, ErrNotFound) {
+		entry, err := c.Entry(ctx, call.Digest, token)
+		if errors.Is(err, ErrNotFound) {
+			continue
+		}
+		if err != nil || entry.Sent == nil {
 			return
 		}
+		addSent(call, entry.Sent)
+	}
+}
 
-		for _, t := range texts {
-			var input struct{ Command string }
-			if json.Unmarshal([]byte(t.Text), &input) == nil && input.Command != "" {
-				call.Command = input.Command
-			}
-		}
+// addedTextMax limits the bytes of a call's arguments and of its description. Its entry has the whole texts.
+const addedTextMax = 1000
+
+// addSent adds the texts of a call's entry, except those of which only a digest is left.
+func addSent(call *Call, sent *wire.Sent) {
+	if !strings.HasPrefix(sent.Description, "sha256:") {
+		call.Description = format.Clip(sent.Description, addedTextMax)
+	}
+
+	input, err := pci.Parse([]byte(sent.Input), pci.Limits{})
+	if err != nil {
+		return
+	}
+	call.Command = input.At("command").String()
+	if call.Command == "" && !slices.Contains([]string{"null", "{}", `""`}, sent.Input) {
+		call.Arguments = format.Clip(sent.Input, addedTextMax)
 	}
 }
 

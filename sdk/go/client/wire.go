@@ -140,6 +140,8 @@ const (
 	CallApproved       = wire.CallApproved
 	CallAsked          = wire.CallAsked
 	CallObserved       = wire.CallObserved
+	CallExpired        = wire.CallExpired
+	CallRejected       = wire.CallRejected
 	CallDenied         = wire.CallDenied
 	CallUnchecked      = wire.CallUnchecked
 	CallUnjudged       = wire.CallUnjudged

@@ -4,10 +4,13 @@
 package describe
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -55,4 +58,20 @@ func To(e effect.Effect) string {
 		text += " for good"
 	}
 	return text
+}
+
+// Command returns the command of a call, or else its tool with the arguments that are known.
+func Command(c *wire.Call) string {
+	return cmp.Or(c.Command, strings.TrimSpace(c.Tool+" "+c.Arguments))
+}
+
+// Gap says which records of a machine have not arrived: "records 4 to 7 are missing".
+func Gap(gap outcome.RecordGap) string {
+	switch gap.Last {
+	case gap.First:
+		return fmt.Sprintf("record %d is missing", gap.First)
+	case 0:
+		return fmt.Sprintf("it began to count anew, so records from %d on may be missing", gap.First)
+	}
+	return fmt.Sprintf("records %d to %d are missing", gap.First, gap.Last)
 }

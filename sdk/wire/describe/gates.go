@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
@@ -94,6 +95,8 @@ func allowed(e *wire.Entry) Finding {
 	const asClaimed = ", as the agent claims" // the region cannot see what a step really does
 
 	switch ruling := e.Receipt.Ruling; {
+	case ruling != nil && ruling.Rule != "" && ruling.Effect == effect.Effect{}:
+		return finding("a person approved it, as rule _ requires", Part{Text: ruling.Rule})
 	case ruling != nil && ruling.Rule != "":
 		return finding("may _"+asClaimed+": a person approved it, as rule _ requires",
 			claimed(ruling.Effect), Part{Text: ruling.Rule})
@@ -103,8 +106,8 @@ func allowed(e *wire.Entry) Finding {
 		return finding("_"+asClaimed, claimed("no effects"))
 	}
 	var effects []Part
-	for _, effect := range e.Sent.Effects {
-		effects = append(effects, claimed(effect))
+	for _, one := range e.Sent.Effects {
+		effects = append(effects, claimed(one))
 	}
 	return finding("may _"+strings.Repeat("; may _", len(effects)-1)+asClaimed, effects...)
 }

@@ -21,6 +21,9 @@ func Story(c *wire.Call) []string {
 
 func story(call *wire.Call) []string {
 	wanted := "make this call"
+	if call.JudgedTool != "" {
+		wanted = "call " + call.JudgedTool
+	}
 	if call.Main != nil {
 		wanted = To(*call.Main)
 	}
@@ -29,11 +32,11 @@ func story(call *wire.Call) []string {
 	approver := cmp.Or(call.ApprovedBy, approvedBy(call.Approver))
 	switch call.Decision {
 	case wire.CallDenied:
-		return []string{
-			who + " wanted to " + wanted + ". The call was denied before it ran, so nothing was changed." +
-				result(call),
-			call.Message,
-		}
+		return []string{who + " wanted to " + wanted + ". " + denial(call) + result(call), call.Message}
+	case wire.CallRejected:
+		return []string{who + " asked to " + wanted + ", and " + approver + " rejected it."}
+	case wire.CallExpired:
+		return []string{who + " asked to " + wanted + ", and nobody decided in time."}
 	case wire.CallWaiting:
 		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", call.Message}
 	case wire.CallAsked:
@@ -70,7 +73,18 @@ func story(call *wire.Call) []string {
 		return []string{"The agent’s program did not ask before the call ran." + result(call)}
 	}
 
+	if len(call.Trials) > 0 {
+		return []string{"Only rules on trial are against this call, so nobody was asked." + result(call)}
+	}
 	return []string{"No rule is against this call, so nobody was asked." + result(call)}
+}
+
+// denial says what a denial means. Only the log of the agent's machine, which has the folder, knows that nothing ran.
+func denial(call *wire.Call) string {
+	if call.Folder != "" {
+		return "The call was denied before it ran, so nothing was changed."
+	}
+	return "The call was denied. The region cannot see whether the agent obeyed."
 }
 
 // Agent returns the name of a call's agent for display.

@@ -1,0 +1,55 @@
+package describe
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Ruling says in a few words why a rule applies to a call: "would delete all data".
+func Ruling(r *outcome.RuleDecision) string {
+	switch {
+	case r.Above != nil:
+		return r.Above.String()
+	case r.Effect != effect.Effect{}:
+		return "would " + To(r.Effect)
+	case r.Verdict == effect.Ask:
+		return "a person must approve this call"
+	}
+	return "the agent may not make this call"
+}
+
+// RulesOf names the rule that decided a call, and those on trial: "payment, region/look-first (trial)".
+func RulesOf(c *wire.Call) string {
+	var names []string
+	if c.Rule != "" {
+		names = append(names, c.Rule)
+	}
+	for _, name := range c.Trials {
+		names = append(names, name+" (trial)")
+	}
+	return strings.Join(names, ", ")
+}
+
+// Cleared names the rules whose conditions the agent's machine found false.
+func Cleared(c *wire.Call) string {
+	var names []string
+	for _, id := range c.Cleared {
+		name, _, _ := strings.Cut(id, "#")
+		names = append(names, name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// Amounts lists what a call counts toward limits: "amount 499.5".
+func Amounts(c *wire.Call) string {
+	var amounts []string
+	for _, name := range slices.Sorted(maps.Keys(c.Amounts)) {
+		amounts = append(amounts, name+" "+effect.FormatAmount(c.Amounts[name]))
+	}
+	return strings.Join(amounts, ", ")
+}
