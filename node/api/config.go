@@ -65,6 +65,8 @@ type Config struct {
 	// Open gives the role operator to all who reach the HTTP address, and to the members that pass proofs on. Other
 	// libp2p peers gain nothing. It is for trials, tests, and addresses that only the node's owner can reach.
 	Open bool
+	// RegionPort returns the HTTP port of another region on this host, or "". The pages link to it. It may be nil.
+	RegionPort func(region string) string
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 	// Activity is the index of agents' calls, or nil.

@@ -34,10 +34,11 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	}
 
 	pages, err := page.New(page.Config{
-		Region:   c,
-		Status:   own,
-		Log:      s.cfg.Log,
-		SignedIn: func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
+		Region:     c,
+		Status:     own,
+		RegionPort: s.cfg.RegionPort,
+		Log:        s.cfg.Log,
+		SignedIn:   func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
 	})
 	if err != nil {
 		return err

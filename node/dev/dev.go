@@ -9,9 +9,11 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
@@ -106,6 +108,7 @@ type Federation struct {
 	Children []*Federation
 
 	clients map[string]*client.Client // by region
+	ports   sync.Map                  // HTTP port of each region's first node; running nodes read it while others start
 }
 
 // Start starts all nodes. It returns when they are ready and the user's agent is registered.
@@ -164,6 +167,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			cfg.Raft.ElectionTimeout = patience
 			cfg.Raft.LeaseTimeout = patience
 			cfg.Raft.StoreLimit = node.SharedDiskStall
+			cfg.API.RegionPort = f.portOf
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
 			cfg.API.Open = true // these nodes are only for trying things out
 			if len(f.Nodes) > 0 {
@@ -178,12 +182,21 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			urls = append(urls, n.HTTPAddress())
 		}
 
+		_, port, _ := net.SplitHostPort(strings.TrimPrefix(urls[0], "http://"))
+		f.ports.Store(region.Name, port)
 		if f.clients[region.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
 			return err
 		}
 	}
 	return errors.Join(plan.save(),
 		durable.Replace(filepath.Join(f.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
+}
+
+// portOf returns the HTTP port of a region, or "" until it has started.
+func (f *Federation) portOf(region string) string {
+	stored, _ := f.ports.Load(region)
+	port, _ := stored.(string)
+	return port
 }
 
 // Close stops all nodes, also those of the children.

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -65,7 +66,21 @@ func (r row) Class() string {
 
 // decisionClass returns the CSS class for a call that did not run, and "" for all others.
 func decisionClass(decision string) string {
-	return map[string]string{client.CallDenied: "stop", client.CallWaiting: "wait"}[decision]
+	switch {
+	case wire.IsStopped(decision):
+		return "stop"
+	case decision == client.CallWaiting:
+		return "wait"
+	}
+	return ""
+}
+
+// Mark returns the decision by which the row is styled. All stopped calls look the same.
+func (r row) Mark() string {
+	if wire.IsStopped(r.Decision) {
+		return client.CallDenied
+	}
+	return r.Decision
 }
 
 const chipsInLog = 2
@@ -88,7 +103,7 @@ func (r row) More() int { return max(0, len(r.unsaid())-chipsInLog) }
 
 // Icon returns the name of the decision's icon.
 func (r row) Icon() string {
-	switch r.Decision {
+	switch r.Mark() {
 	case client.CallDenied:
 		return "denied"
 	case client.CallWaiting, client.CallAsked:
@@ -110,10 +125,14 @@ func (r row) byRule() bool { return r.Main != nil && r.Class() != "" && r.Gate =
 // Why returns the second line of a call that was stopped or waits.
 func (r row) Why() string {
 	switch {
-	case r.byRule():
-		return describe.Would(*r.Main)
 	case r.Gate != "":
 		return describe.Reason(r.Gate, r.Message)
+	case r.byRule() && r.Rule != "":
+		return describe.Would(*r.Main) + " (" + r.Rule + ")"
+	case r.byRule():
+		return describe.Would(*r.Main)
+	case r.Class() != "" && r.Rule != "":
+		return "Rule " + r.Rule
 	}
 	return ""
 }
@@ -128,7 +147,7 @@ func (h *Handler) activity(req *request) (*content, error) {
 	}
 
 	page := &activityPage{
-		logPage: newLogPage("/activity", filters, "person", "tool", "session", "by", "until"),
+		logPage: newLogPage("/activity", filters, "person", "tool", "rule", "session", "by", "until"),
 		Local:   h.cfg.Calls != nil,
 	}
 	if req.state.err == nil {

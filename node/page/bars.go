@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -49,7 +50,7 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 
 		i := max(0, int(at.Sub(since)/step))
 		all[i] += c.Calls
-		if c.Decision == client.CallDenied {
+		if wire.IsStopped(c.Decision) {
 			stopped[i] += c.Calls
 		}
 

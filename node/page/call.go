@@ -33,7 +33,7 @@ func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) 
 	h.cfg.Region.AddCommands(req.Context(), one, req.token)
 	c = &one[0]
 	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
-	d.Pieces = piecesOf(c.Command, c.Part)
+	d.Pieces = piecesOf(describe.Command(c), c.Part)
 	d.Where = c.Folder
 	if c.Host != "" {
 		d.Where = strings.TrimPrefix(c.Folder+" on "+describe.Machine(c), " ")

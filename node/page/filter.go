@@ -24,7 +24,7 @@ type filter struct {
 }
 
 func filterNames() []string {
-	return []string{"since", "until", "agent", "person", "decision", "effect", "by", "tool", "session", "text"}
+	return []string{"since", "until", "agent", "person", "decision", "effect", "by", "tool", "rule", "session", "text"}
 }
 
 type filterError struct{ error }
@@ -48,6 +48,7 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 		Effect:   get("effect"),
 		By:       get("by"),
 		Tool:     get("tool"),
+		Rule:     get("rule"),
 		Session:  get("session"),
 		Text:     get("text"),
 		Limit:    rowsMax,

@@ -2,17 +2,18 @@ package page
 
 import (
 	"cmp"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 )
 
 const (
@@ -21,13 +22,14 @@ const (
 )
 
 type governancePage struct {
-	constitutionView
-	All           *tally
-	Agents, Rules []*tally
-	Checks        []*tally // other reasons for which calls were stopped
-	MoreAgents    int
-	Scores        []score
-	Closed        bool // the user may not read the calls
+	Thresholds *constitution.Thresholds // nil if the region does not answer
+	Layers     []*layerView
+	All        *tally
+	Agents     []*tally
+	Checks     []*tally // other reasons for which calls were stopped
+	MoreAgents int
+	Scores     []score
+	Closed     bool // the user may not read the calls
 }
 
 // series counts calls on each day of two weeks. The last day is today.
@@ -56,10 +58,19 @@ func (s series) Trend() theme.Chart {
 // tally counts the calls of an agent, of a rule, or of all.
 type tally struct {
 	Name                              string
-	Rule                              *rule  // nil for an agent, or for a check that is no rule in force
-	Allowed, Asked, Denied, Unchecked series // each call is in one of these
-	Approved, Waiting                 series // parts of Asked
-	Flagged                           series // all that are not in Allowed
+	Rule                              *effect.Rule // nil for an agent, or for a check that is no rule in force
+	Allowed, Asked, Denied, Unchecked series       // each call is in one of these
+	Approved, Waiting                 series       // parts of Asked
+	Flagged                           series       // all that are not in Allowed
+	Tried                             series       // calls that the rule would have decided while it was on trial
+}
+
+// Decided returns the calls that a rule has decided, or would have on trial.
+func (t *tally) Decided() (all series) {
+	for day := range all {
+		all[day] = t.Flagged[day] + t.Tried[day]
+	}
+	return all
 }
 
 func (t *tally) add(c *client.CallCount, day int, asks bool) {
@@ -71,7 +82,7 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
 	case c.Decision == client.CallWaiting:
 		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
-	case c.Decision == client.CallDenied && asks:
+	case c.Decision == client.CallDenied && asks, c.Decision == client.CallRejected, c.Decision == client.CallExpired:
 		into = []*series{&t.Flagged, &t.Asked}
 	case c.Decision == client.CallDenied:
 		into = []*series{&t.Flagged, &t.Denied}
@@ -115,34 +126,72 @@ func (m tallies) of(name string) *tally {
 	return m[name]
 }
 
+// addToRules counts calls for the rule that decided them and for those on trial. It reports whether that rule asks.
+func (m tallies) addToRules(c *client.CallCount, day int) (asks bool) {
+	if c.Decision == client.CallAsked { // another attempt has the outcome of that call
+		return false
+	}
+	for name := range strings.FieldsSeq(c.Trials) {
+		m.of(name).Tried[day] += c.Calls
+	}
+	if c.Rule == "" || c.Decision == client.CallAllowed {
+		return false
+	}
+
+	decider := m.of(c.Rule)
+	asks = decider.Rule != nil && decider.Rule.Decision == effect.Ask
+	decider.add(c, day, asks)
+	return asks
+}
+
 func (m tallies) sorted() []*tally {
 	return slices.SortedFunc(maps.Values(m), func(a, b *tally) int {
-		return cmp.Or(cmp.Compare(b.Flagged.Week(), a.Flagged.Week()),
-			cmp.Compare(b.Flagged.Before(), a.Flagged.Before()), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(b.Decided().Week(), a.Decided().Week()),
+			cmp.Compare(b.Decided().Before(), a.Decided().Before()), cmp.Compare(a.Name, b.Name))
 	})
 }
 
 func (h *Handler) governance(q *request) (*content, error) {
-	p := &governancePage{constitutionView: h.constitution(q), All: &tally{}}
+	page := &governancePage{All: &tally{}}
+	inForce, err := page.readRules(q, h.cfg.Region)
+	if err != nil {
+		h.cfg.Log.Debug("the rules are not known", "error", err)
+	}
+	if h.cfg.OwnRules != nil {
+		inForce = append(inForce, h.cfg.OwnRules()...)
+	}
+
 	rules := tallies{}
+	for i := range inForce {
+		rules.of(inForce[i].Name).Rule = &inForce[i]
+	}
+
 	agents := tallies{}
-	for _, r := range p.constitutionView.Rules {
-		rules.of(r.Name).Rule = &r
+	err = page.count(q, rules, agents)
+	page.Closed = isClosed(err)
+	if err != nil && !page.Closed {
+		return nil, err
 	}
 
-	err := p.count(q, rules, agents)
-	e, ok := errors.AsType[*client.Problem](err)
-	if ok && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden) {
-		p.Closed = true
-		err = nil
+	page.Layers, page.Checks = layersOf(rules.sorted())
+	page.Agents = agents.sorted()[:min(len(agents), rowsMax)]
+	page.MoreAgents = max(0, len(agents)-rowsMax)
+	return &content{page: "governance", title: "Governance", data: page}, nil
+}
+
+// readRules sets the thresholds, and returns the rules of the federation and of the region.
+func (p *governancePage) readRules(q *request, region *client.Client) ([]effect.Rule, error) {
+	policy, err := region.Policy(q.Context())
+	if err != nil {
+		return nil, err
+	}
+	shared, own, err := operate.Layers(policy)
+	if err != nil {
+		return nil, err
 	}
 
-	p.Rules = slices.DeleteFunc(rules.sorted(), func(t *tally) bool { return t.Rule == nil })
-	p.Checks = slices.DeleteFunc(rules.sorted(), func(t *tally) bool { return t.Rule != nil })
-	p.Checks = p.Checks[:min(len(p.Checks), rowsMax)] // an agent can make up names of rules
-	p.Agents = agents.sorted()[:min(len(agents), rowsMax)]
-	p.MoreAgents = max(0, len(agents)-rowsMax)
-	return &content{page: "governance", title: "Governance", data: p}, err
+	p.Thresholds = &shared.Thresholds
+	return slices.Concat(shared.Rules, own.Rules), nil
 }
 
 // count reads the calls of two weeks and the scores of one.
@@ -167,12 +216,7 @@ func (p *governancePage) count(req *request, rules, agents tallies) error {
 	for _, c := range counts {
 		at, _ := time.Parse(time.RFC3339, c.At) // the index has formatted it
 		day := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1)
-		asks := false
-		if c.Rule != "" && c.Decision != client.CallAllowed {
-			t := rules.of(c.Rule)
-			asks = t.Rule != nil && t.Rule.Ask != nil
-			t.add(&c, day, asks)
-		}
+		asks := rules.addToRules(&c, day)
 		agents.of(c.AgentID).add(&c, day, asks)
 		p.All.add(&c, day, asks)
 	}
@@ -180,35 +224,6 @@ func (p *governancePage) count(req *request, rules, agents tallies) error {
 	hours, err := req.calls.Scores(req.Context(), first.Add(daysOfWeek*oneDay), req.now, time.Hour)
 	p.Scores = scoresOf(hours)
 	return err
-}
-
-// constitutionView has the parts of the constitution that the pages show.
-type constitutionView struct {
-	Thresholds struct {
-		FateMin   float64 `json:"fate_min"`
-		IhsanMin  float64 `json:"ihsan_min"`
-		SNRMin    float64 `json:"snr_min"`
-		SNRMargin float64 `json:"measured_snr_margin"`
-	} `json:"thresholds"`
-	Rules []rule `json:"rules"`
-}
-
-type rule struct {
-	Name    string    `json:"name"`
-	Message string    `json:"message"`
-	Ask     *struct{} `json:"ask"` // nil if the rule denies
-}
-
-// constitution returns the constitution in force, or an empty one if the region does not answer.
-func (h *Handler) constitution(q *request) (l constitutionView) {
-	p, err := h.cfg.Region.Policy(q.Context())
-	if err == nil {
-		err = json.Unmarshal(p.Constitution, &l)
-	}
-	if err != nil {
-		h.cfg.Log.Debug("the constitution is not known", "error", err)
-	}
-	return l
 }
 
 // score is an average over the accepted calls of a week.

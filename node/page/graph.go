@@ -128,9 +128,11 @@ func (q *request) around(call *client.Call, filters *filter) (*nearCalls, error)
 			Here:  is.ID == call.ID,
 			Class: decisionClass(is.Decision),
 			Note: map[string]string{
-				client.CallDenied:  "denied",
-				client.CallWaiting: "waits",
-				client.CallAsked:   "asked",
+				client.CallDenied:   "denied",
+				client.CallWaiting:  "waits",
+				client.CallRejected: "rejected",
+				client.CallExpired:  "expired",
+				client.CallAsked:    "asked",
 			}[is.Decision],
 		}
 

@@ -51,9 +51,17 @@ type entryRow struct {
 // Why returns the second line of a refused entry.
 func (r entryRow) Why() string {
 	if r.Gate == client.GateRules && r.Receipt.Ruling != nil {
-		return "Rule " + r.Receipt.Ruling.Rule + ": would " + describe.To(r.Receipt.Ruling.Effect)
+		return "Rule " + r.Receipt.Ruling.Rule + ": " + describe.Ruling(r.Receipt.Ruling)
 	}
 	return describe.Reason(r.Gate, r.Receipt.Message)
+}
+
+// Purpose returns the description of a call, or "" if the user or this node cannot read it.
+func (r entryRow) Purpose() string {
+	if r.Sent == nil || strings.HasPrefix(r.Sent.Description, "sha256:") {
+		return ""
+	}
+	return r.Sent.Description
 }
 
 // Verb says that the agent did something, or only wanted to.

@@ -1,6 +1,11 @@
 package page
 
-import "slices"
+import (
+	"net"
+	"net/url"
+	"slices"
+	"strings"
+)
 
 // menuItem is a page that the navigation leads to.
 type menuItem struct {
@@ -17,6 +22,7 @@ func menu(page string) (sections []menuItem, current menuItem) {
 		{Name: "Activity", Path: "/activity", Icon: "list", Tabs: []menuItem{
 			{Name: "Calls", Path: "/activity", pages: []string{"activity"}},
 			{Name: "Approvals", Path: "/approvals", pages: []string{"approvals"}},
+			{Name: "Agents", Path: "/agents", pages: []string{"agents"}},
 			{Name: "Models", Path: "/models", pages: []string{"models"}},
 			{Name: "Memory", Path: "/memory", pages: []string{"memory"}},
 		}},
@@ -43,4 +49,21 @@ func menu(page string) (sections []menuItem, current menuItem) {
 	}
 
 	return sections, current
+}
+
+// otherRegions returns the header's menu of the other regions. A node does not know their HTTP addresses, unless they
+// run in its process. Without one, an item has no link.
+func (h *Handler) otherRegions(q *request) (items []choice) {
+	// An entry or a session of this region is not in the other one, so the link leads to the list.
+	list, _, _ := strings.Cut(strings.TrimPrefix(q.URL.Path, "/"), "/")
+	host := (&url.URL{Host: q.Host}).Hostname()
+
+	for i := range q.state.Regions {
+		item := choice{Text: q.state.Regions[i].Region}
+		if port := h.cfg.RegionPort(item.Text); port != "" {
+			item.Link = (&url.URL{Scheme: "http", Host: net.JoinHostPort(host, port), Path: "/" + list}).String()
+		}
+		items = append(items, item)
+	}
+	return items
 }

@@ -25,6 +25,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -59,6 +60,10 @@ type Config struct {
 	// Memories has the memories of this machine's owner. If it is nil, the pages show the region's, and the command
 	// that forgets one.
 	Memories Memories
+	// OwnRules returns the person's layer of rules on this machine. It may be nil.
+	OwnRules func() []effect.Rule
+	// RegionPort returns the port on this host with the pages of another region, or "". It may be nil.
+	RegionPort func(region string) string
 	// LogFlags contains the options with which `bizra log` lists the same calls, such as "--node http://10.0.0.7:8420".
 	// If it is empty and Calls is nil, the pages use the address in the request.
 	LogFlags string
@@ -85,7 +90,7 @@ type Handler struct {
 // Paths returns the patterns for a [http.ServeMux].
 func Paths() []string {
 	return []string{
-		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/",
+		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/", "/agents",
 		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/",
 		"/network", "/network/", "/docs", "/static/",
 	}
@@ -98,6 +103,9 @@ func New(cfg Config) (*Handler, error) {
 	}
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.RegionPort == nil {
+		cfg.RegionPort = func(string) string { return "" }
 	}
 
 	handler := &Handler{
@@ -127,6 +135,7 @@ func New(cfg Config) (*Handler, error) {
 		"GET /sessions":       handler.sessions,
 		"GET /sessions/{id}":  handler.session,
 		"GET /governance":     handler.governance,
+		"GET /agents":         handler.agents,
 		"GET /market":         handler.market,
 		"GET /models":         handler.models,
 		"GET /memory":         handler.memory,
@@ -176,6 +185,8 @@ func (h *Handler) load() {
 		"capital":     format.Capital,
 		"sessionPath": sessionPath,
 		"score":       describe.Score,
+		"amounts":     describe.Amounts,
+		"cleared":     describe.Cleared,
 	}
 	base := template.New("").Funcs(docsFuncs()).Funcs(funcs)
 	shared := template.Must(base.ParseFS(files, "templates/shared/*.html"))
@@ -234,6 +245,7 @@ type request struct {
 // frame is the data of the shared templates around the content.
 type frame struct {
 	Page, Title, Version, Place string
+	Regions                     []choice // the other ones
 	Menu                        []menuItem
 	Section                     menuItem // the current one
 	Offset                      int      // of the time zone, in minutes
@@ -296,6 +308,11 @@ func zoneOf(r *http.Request) *time.Location {
 // serve sends a page, or a stream of its changes.
 func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 	if r.Header.Get("Accept") == client.MediaEvents {
+		// The list of agents needs too many requests to be made again and again. This status ends a browser's attempts.
+		if r.URL.Path == "/agents" {
+			w.WriteHeader(http.StatusNoContent)
+			return
+		}
 		h.stream(w, r, v)
 		return
 	}
@@ -326,6 +343,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		f.Waiting = h.waitingCount(q)
 		if q.state.err == nil {
 			f.Place = q.state.Region
+			f.Regions = h.otherRegions(q)
 		}
 	}
 	f.Behind = behind.Load()
@@ -352,6 +370,8 @@ func subjectOf(r *http.Request) (one, many string) {
 		return "call", "calls"
 	case "sessions":
 		return "session", "sessions"
+	case "agents":
+		return "agent", "agents"
 	case "memory":
 		return "memory", "memories"
 	}

@@ -252,7 +252,7 @@ func newSpan(e *client.Entry) *span {
 	switch ruling := e.Receipt.Ruling; {
 	case e.Gate == client.GateRules && ruling != nil:
 		s.Class = "m stop"
-		s.Note = "would " + describe.To(ruling.Effect)
+		s.Note = describe.Ruling(ruling)
 	case e.Gate != "":
 		s.Class = "m stop"
 		s.Note = e.Gate.Title() + ", " + strings.ReplaceAll(e.Receipt.Reason, "-", " ")

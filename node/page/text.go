@@ -13,20 +13,35 @@ type piece struct {
 	Whole bool // must not be wrapped at its hyphens
 	Mark  bool // matched by a rule
 	Code  bool // a command in a sentence
+	Link  string
 }
 
 var (
-	hyphened   = regexp.MustCompile(`\S*-\S*`)
-	blankLines = regexp.MustCompile(`\n([\t ]*\n){3,}`)
+	hyphened     = regexp.MustCompile(`\S*-\S*`)
+	documentPath = regexp.MustCompile(`\bdocs/(guides|reference)/[a-z-]+\.md(#[a-z-]+)?`)
+	blankLines   = regexp.MustCompile(`\n([\t ]*\n){3,}`)
 )
 
-// prose splits a sentence at its backticks. The text between them is code.
+// prose splits a sentence at its backticks. The text between them is code. The path of a document becomes a link.
 func prose(text string) (pieces []piece) {
 	for i, part := range strings.Split(text, "`") {
-		pieces = append(pieces, piece{Text: part, Code: i%2 == 1})
+		if i%2 == 1 {
+			pieces = append(pieces, piece{Text: part, Code: true})
+			continue
+		}
+
+		at := 0
+		for _, found := range documentPath.FindAllStringIndex(part, -1) {
+			name := part[found[0]:found[1]]
+			pieces = append(pieces, piece{Text: part[at:found[0]]}, piece{Text: name, Link: documentsURL + name})
+			at = found[1]
+		}
+		pieces = append(pieces, piece{Text: part[at:]})
 	}
 	return pieces
 }
+
+const documentsURL = "https://github.com/bizra/bizra/blob/main/"
 
 // piecesOf splits a command for display and marks part in it. It replaces many empty lines with a note, because they
 // could hide the rest.

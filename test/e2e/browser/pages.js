@@ -214,7 +214,7 @@ const tasks = {
 
     await page.goto(address + '/sessions')
     const session = await page.$eval('a[href^="/sessions/builder-"]', a => a.pathname)
-    for (const path of ['/ledger', entry, '/sessions', session, '/market', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
+    for (const path of ['/ledger', entry, '/sessions', session, '/market', '/agents', '/models', '/memory', '/governance', '/verify', '/network', '/docs']) {
       check((await page.goto(address + path)).ok(), `${path} is not served`)
       await accessible(page, path)
       await tabs(page, path)
