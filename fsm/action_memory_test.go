@@ -187,6 +187,8 @@ func TestWhoMayForget(t *testing.T) {
 	r.forgets(alice, again, "alice:secret")
 
 	// Earlier versions go too, back to one of another owner. Later ones stay.
+	r.joinTeams(alice, bob, twin)
+
 	var ids []string
 	for i, a := range []*fsmtest.Sender{alice, bob, twin, alice, alice} {
 		var more []any
@@ -212,6 +214,7 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 	alice := r.owned("alice", "ada", false)
 	twin := r.owned("twin", "ada", false)
 	boss := r.owned("boss", "ada", true)
+	r.joinTeams(alice, twin)
 	store := func(scope, text string, more ...any) *pci.Envelope {
 		return alice.Sign("memory.store", note(scope, text, more...), "")
 	}
@@ -256,6 +259,7 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 func TestARuleDeniesAllMemories(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, memoryRule(effect.Deny)))
 	alice, boss := r.owned("alice", "ada", false), r.owned("boss", "ada", true)
+	r.joinTeams(alice)
 	for _, scope := range []string{"person", "project:p", "team:t"} {
 		s := memory.Store{Scope: scope, Text: textSum("x")}
 		r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", s, r.now+minute), ""))

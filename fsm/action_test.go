@@ -48,8 +48,9 @@ func validData() []actionData {
 		access("access.release", nil),
 		access("access.renew", nil),
 		access("access.revoke", cosigners),
-		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true}},
+		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true, "teams": []any{"t"}}},
 		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
+		{"agent.teams", members{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, nil},
 		{"approval.end", members{"region": "a", "agent_id": "alice", "call": hash}, nil},
 		{
 			"approval.grant",
@@ -110,6 +111,16 @@ func validData() []actionData {
 			"region.recover",
 			members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash},
 			nil,
+		},
+		{
+			"region.rules",
+			members{
+				"region":   "a",
+				"document": hash,
+				"previous": "",
+				"layer":    members{"labels": members{}, "rules": []any{}, "version": 4},
+			},
+			cosigners,
 		},
 		{"region.voter", members{"region": "a", "op": "remove", "node": hexKey("a-1")}, cosigners},
 		{

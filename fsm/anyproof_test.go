@@ -262,6 +262,10 @@ func (c *chooser) operates(action string) map[string]any {
 		return register(c.agent(), key, c.agent())
 	case "agent.revoke":
 		return inMarket("agent_id", rapid.SampledFrom([]string{"bob", "new", "nobody"}).Draw(c.rt, "revoked"), "reason", c.text(1024))
+	case "agent.teams":
+		return inMarket("agent_id", c.agent(), "teams", []any{"a"})
+	case "region.rules":
+		return c.r.layerData("- {name: few, ask: {does: run}, above: {limit: 1, per: hour}}")
 	case "region.voter":
 		return inMarket("op", rapid.SampledFrom([]string{"add", "remove", "transfer"}).Draw(c.rt, "op"), "node", key, "name", c.text(80))
 	case "text.erase":

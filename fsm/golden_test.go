@@ -285,6 +285,8 @@ func (g *golden) memorize() {
 	}
 
 	if memory.IsTeam(s.Scope) && g.dice(4) > 0 {
+		teams := pick(g, [][]any{{"t"}, {"t"}, {"t", "u"}, {}})
+		g.submit(g.operator.Sign(action.AgentTeams, inMarket("agent_id", a.AgentID, "teams", teams), ""))
 		g.submit(g.operator.Sign("approval.grant", memoryGrant(a.AgentID, s, g.r.now+minute), ""))
 		data["approval"] = s.Call()
 	}
@@ -298,7 +300,10 @@ func (g *golden) operate() {
 		"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
 		"node": fmt.Sprintf("%x", fsmtest.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
 	}
-	switch g.dice(9) {
+	switch g.dice(10) {
+	case 9:
+		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, trial: %t}`
+		g.submit(g.operator.Sign(action.RegionRules, g.r.layerData(fmt.Sprintf(rule, g.dice(2) == 0)), ""))
 	case 0:
 		g.enroll()
 	case 1:

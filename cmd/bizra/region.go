@@ -190,6 +190,7 @@ Start the node where agents cannot reach it, and first repeat
   - revocations of logins, tokens, members and laptops ("bizra access revoke"),
   - revocations of agents ("bizra agent revoke") and erasures of texts ("bizra ledger erase"),
   - removals of children ("bizra federation child remove") and of memories ("bizra memory forget"),
+  - removals from teams ("bizra agent teams") and the region's own rules ("bizra constitution apply"),
   - ends of standing approvals ("bizra approve --end"),
   - removals of operators and voters, changes of keys and of the constitution ("bizra federation propose").
 Approvals and credits that were used since then can be used again. All invitations are closed.`

@@ -67,6 +67,7 @@ func newMemories(t testing.TB) *memories {
 	for _, name := range []string{"alice", "bob", "rita"} {
 		m.agents[name] = fed.Agent(name, m.region.Now)
 		m.region.Accept(m.operator.Register("a", m.agents[name]))
+		m.setTeams(name, "shop")
 	}
 
 	m.follower = recall.New(filepath.Join(t.TempDir(), "memory.db"), memory.Options{Log: slog.New(slog.DiscardHandler)}, m, func() recall.Texts {
@@ -190,6 +191,14 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	} {
 		if got := c.who.recalled(c.at, c.query); got != c.want {
 			t.Errorf("case %d: %.60s gives %q, want %q", i, c.query, got, c.want)
+		}
+	}
+
+	shared := m.store("bob", "team:shop", "later", "")
+	m.setTeams("alice", "finance")
+	for query, want := range map[string]string{`{}`: "alices", `{"scopes":["team:shop"]}`: "", "/" + shared: "404"} {
+		if got := (visitor{peer: alice}).recalled(roles, query); got != want {
+			t.Errorf("after alice left the team, %s gives %q, want %q", query, got, want)
 		}
 	}
 }
@@ -388,4 +397,8 @@ func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
 			t.Errorf("after catching up, the index gives %q", got)
 		}
 	})
+}
+
+func (m *memories) setTeams(agent string, teams ...any) {
+	m.region.Accept(m.operator.Sign("agent.teams", map[string]any{"region": "a", "agent_id": agent, "teams": teams}, ""))
 }

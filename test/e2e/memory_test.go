@@ -59,7 +59,9 @@ func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 
 	register := func(id, owner string, approver bool) client.Sender {
 		key := fsmtest.Key(id)
-		receipt, err := operate.RegisterAgent(operate.Agent{ID: id, Type: "PAT", Owner: owner, Key: key.Public(), Approver: approver}).Submit(t.Context(), r.all, client.Operator(operator))
+		agent := operate.Agent{ID: id, Type: "PAT", Owner: owner, Key: key.Public(), Approver: approver}
+		agent.Teams = []string{"shop"}
+		receipt, err := operate.RegisterAgent(agent).Submit(t.Context(), r.all, client.Operator(operator))
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("register %s: %+v, %v", id, receipt, err)
 		}

@@ -12,6 +12,8 @@ import (
 func TestTheListsAfterARestoreAreComplete(t *testing.T) {
 	commands := map[string]string{
 		action.AgentRevoke:       "bizra agent revoke",
+		action.AgentTeams:        "bizra agent teams",
+		action.RegionRules:       "bizra constitution apply",
 		action.TextErase:         "bizra ledger erase",
 		action.AccessRevoke:      "bizra access revoke",
 		action.FederationAdopt:   "constitution",
