@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// declaredEffects has the effect for each value of [Declaration.Does]. The default rules ask about the last four, and
-// deny none.
+// declaredEffects has the effect for each value of [effect.Declaration.Does]. The default rules ask about the last
+// four, and deny none.
 var declaredEffects = map[string]effect.Effect{
 	"reads":    {Does: effect.Read, What: effect.Data, Where: effect.UnknownPlace},
 	"changes":  {Does: effect.Write, What: effect.Service, Where: effect.Remote},
@@ -34,8 +34,8 @@ func (in input) only(name string) any {
 	return in[name]
 }
 
-// does returns what a call does by its tool's declaration, or "". A dry run only reads.
-func (d *Declaration) does(in input) string {
+// declaredVerb returns what a call does by its tool's declaration, or "". A dry run only reads.
+func declaredVerb(d *effect.Declaration, in input) string {
 	if d == nil {
 		return ""
 	}
@@ -47,51 +47,20 @@ func (d *Declaration) does(in input) string {
 	return d.Does
 }
 
-// label returns the label of a call. It returns "" if an amount is not a number from 0 up, because a label may exempt
-// from a rule.
-func (d *Declaration) label(in input) string {
-	for _, l := range d.Labels {
-		amount, ok := in.only(l.Argument).(float64)
-		if !ok || amount < 0 {
-			return ""
-		}
-		if (l.Above == nil || amount > *l.Above) && (l.AtMost == nil || amount <= *l.AtMost) {
-			return l.Label
-		}
-	}
-	return d.Label
-}
-
-// addDeclared adds the effect and the label of a call's declaration, and the write of its annotation.
-func (g *Guard) addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
+// addDeclared adds the effect of a call's declaration, and the write of its annotation.
+func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, f)
 		}
 	}
-	if d := call.Declared; d != nil {
-		declared := d.label(call.Input)
-		if e, ok := declaredEffects[d.does(call.Input)]; ok {
-			t := &tool{in: input{}}
-			t.in.collect("", call.Input, 0)
-			text := call.Tool + " " + t.named()
-			e.Labels = matcher.Text(text).Union(effect.Labels(declared))
-			add(Finding{Effect: e, Part: part(text)})
-		}
 
-		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels
-		// that they have.
-		for _, name := range []string{declared, d.Label} {
-			if len(g.labels[name]) == 0 {
-				continue
-			}
-			before := found
-			found = nil
-			for _, f := range before {
-				f.Labels = f.Labels.Union(effect.Labels(name))
-				add(f)
-			}
-		}
+	if declared, ok := declaredEffects[declaredVerb(call.Declared, call.Input)]; ok {
+		t := &tool{in: input{}}
+		t.in.collect("", call.Input, 0)
+		text := call.Tool + " " + t.named()
+		declared.Labels = matcher.Text(text)
+		add(Finding{Effect: declared, Part: part(text)})
 	}
 
 	// The annotation adds nothing if a change is known already.

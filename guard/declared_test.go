@@ -3,7 +3,7 @@ package guard_test
 import (
 	"encoding/json"
 	"fmt"
-	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -23,8 +23,6 @@ func defaultGuard(t *testing.T) (*guard.Guard, []effect.Rule) {
 
 func TestDeclaredTools(t *testing.T) {
 	const (
-		refund  = `{"does":"pays","labels":[{"label":"small","argument":"amount","at_most":100},{"label":"large","argument":"amount","above":100}]}`
-		unless  = `{"does":"pays","label":"small","labels":[{"label":"large","argument":"amount","above":100}]}`
 		reads   = `{"does":"reads"}`
 		changes = `{"does":"changes"}`
 		dry     = `{"does":"deletes","arguments":{"dry_run":"dry_run"}}`
@@ -41,29 +39,6 @@ func TestDeclaredTools(t *testing.T) {
 		{"drop_database_report", reads, `{}`, ""},
 		{"send_email_preview", reads, `{"to":"a@example.com"}`, ""},
 		{"list_repositories", reads, `{"visibility":"public","action":"delete"}`, ""},
-
-		// Amounts.
-		{"refund", refund, `{"order_id":"A1","amount":100}`, ""},
-		{"mcp__stripe__create_refund", refund, `{"amount":0,"currency":"eur"}`, ""},
-		{"refund", refund, `{"amount":100.01}`, "payment"},
-		{"refund", refund, `{"amount":500,"label":"small","note":"small"}`, "payment"},
-		{"refund", refund, `{"amount":5,"shop":"prod"}`, "payment"},
-		{"refund", unless, `{"amount":5}`, ""},
-		{"refund", unless, `{}`, "payment"},
-		{"refund", unless, `{"amount":-500}`, "payment"},
-		{"refund", unless, `{"amount":"1e9"}`, "payment"},
-		{"refund", unless, `{"amount":[5]}`, "payment"},
-		{"refund", unless, `{"amount":5,"Amount":500}`, "payment"},
-		{"refund", `{"label":"small"}`, `{"amount":5}`, "payment"},
-		{"Bash", refund, `{"amount":5,"command":"bitcoin-cli sendtoaddress a 9"}`, "payment"},
-		{
-			"save", `{"does":"changes","label":"production","labels":[{"label":"a","argument":"n","above":1}]}`,
-			`{"n":"x"}`, "production-service",
-		},
-		{
-			"report", `{"label":"production","arguments":{"x":"sql"}}`, `{"x":"update t set a = 1 where id = 2"}`,
-			"production-change",
-		},
 
 		// The arguments still count.
 		{"report", reads, `{"x":"DROP TABLE users"}`, "database"},
@@ -91,7 +66,8 @@ func TestDeclaredTools(t *testing.T) {
 		{"note", `{"arguments":{"text":"url"}}`, `{"text":"file:///home/ada/.ssh/id_rsa"}`, "secret-shown"},
 		{"peek", `{"does":"reads","arguments":{"x":"path"}}`, `{"x":"README.md"}`, ""},
 		{"peek", `{"does":"reads","arguments":{"x":"path"}}`, `{"x":"~/.ssh/id_rsa"}`, "secret-shown"},
-		{"keep", `{"does":"changes","arguments":{"x":"path"}}`, `{"x":"~/.bizra/tools.yaml"}`, "guard-changed"},
+		{"keep", `{"does":"changes","arguments":{"x":"path"}}`, `{"x":"~/.bizra/rules.yaml"}`, "guard-changed"},
+		{"keep", `{"does":"changes","arguments":{"x":"path"}}`, `{"x":"bizra.yaml"}`, "guard-changed"},
 		{"tidy", `{"does":"deletes","arguments":{"x":"path"}}`, `{"x":"~"}`, "home-or-system"},
 		{"mail", `{"does":"messages","arguments":{"x":"path"}}`, `{"x":"~/.ssh/id_rsa"}`, "secret-leaves"},
 
@@ -139,27 +115,17 @@ func TestAnnotationOnlyAdds(t *testing.T) {
 }
 
 func TestInvalidDeclarations(t *testing.T) {
-	labels := func(n int, l guard.AmountLabel) (d guard.Declaration) {
-		for range n {
-			d.Labels = append(d.Labels, l)
-		}
-		return d
+	longest := strings.Repeat("n", effect.ArgumentBytesMax)
+	most := slices.Repeat([]string{longest}, effect.DeclaredMax)
+	if err := (&effect.Declaration{Keep: most}).Validate(); err != nil {
+		t.Errorf("a declaration at the limits: %v", err)
 	}
 
-	sound := guard.AmountLabel{Label: "a", Argument: strings.Repeat("n", 128), Above: new(1.0)}
-	if d := labels(32, sound); d.Validate() != nil {
-		t.Errorf("a declaration at the limits: %v", d.Validate())
-	}
-
-	for want, d := range map[string]guard.Declaration{
-		"one of reads, changes":       {Does: "writes"},
-		"one of sql, command":         {Arguments: map[string]string{"q": "text"}},
-		"a name of 1 to 128":          {Arguments: map[string]string{sound.Argument + "n": "sql"}},
-		"lower-case letters":          {Label: "Small"},
-		"at most 32":                  labels(33, sound),
-		`label is ""`:                 labels(1, guard.AmountLabel{Argument: "n", Above: new(1.0)}),
-		"labels[0] needs an argument": labels(1, guard.AmountLabel{Label: "a", Argument: "n"}),
-		"a number in at_most":         labels(1, guard.AmountLabel{Label: "a", Argument: "n", AtMost: new(math.NaN())}),
+	for want, d := range map[string]effect.Declaration{
+		"one of reads, changes": {Does: "writes"},
+		"one of sql, command":   {Arguments: map[string]string{"q": "text"}},
+		"a name of 1 to 128":    {Arguments: map[string]string{longest + "n": "sql"}},
+		"at most 32":            {Keep: append(most, "n")},
 	} {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want an error with %q", d, err, want)

@@ -34,8 +34,8 @@ type Call struct {
 	Own     string         // absolute path of the folder with bizra's files, if it is not ~/.bizra
 	View    disk.View      // for a recorded call; see [Config.ReadFiles]
 
-	Declared *Declaration // may be nil
-	Writes   bool         // an annotation says that the tool writes
+	Declared *effect.Declaration // may be nil
+	Writes   bool                // an annotation says that the tool writes
 
 	// FalseAlarm is asked about each literal value that would count as a secret. If it reports true, the value counts
 	// as ordinary text. It may be nil.
@@ -128,7 +128,7 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 	}
 
-	found = g.addDeclared(call, found, matcher)
+	found = addDeclared(call, found, matcher)
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }

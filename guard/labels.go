@@ -60,7 +60,7 @@ func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
 }
 
 // mergeLabels joins effects that differ only in their labels, so that many labels push no effect out of a proof. This
-// changes no decision. An effect without labels stays apart, because a label such as "small" could exempt it.
+// changes no decision. An effect without labels stays apart, so that the record shows it.
 func mergeLabels(effects []effect.Effect) (merged []effect.Effect) {
 	for _, e := range effects {
 		at := slices.IndexFunc(merged, func(other effect.Effect) bool {

@@ -116,7 +116,7 @@ func argumentsOf(kind string) []string {
 }
 
 // follow examines a call by the kind of its tool.
-func follow(sh *shell.Shell, tool string, in input, declared *Declaration) {
+func follow(sh *shell.Shell, tool string, in input, declared *effect.Declaration) {
 	if followMemory(sh, tool, in) {
 		return
 	}
@@ -126,7 +126,7 @@ func follow(sh *shell.Shell, tool string, in input, declared *Declaration) {
 
 	server, name := split(tool)
 	kind := kindOf(tool, in)
-	does := declared.does(in)
+	does := declaredVerb(declared, in)
 	guess := does == ""
 
 	// A developer's own tool may have the name of a CLI's harmless one.

@@ -72,6 +72,7 @@ func writeHookStatus(w io.Writer, status *govern.HomeStatus) {
 	fmt.Fprintf(w, "mode\t%s\n", status.Mode)
 	line := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
 	writeProtection(line, status.Protected, status.Unsigned)
+	writeUnproven(line, status.Unproven)
 	writeDenied(line, status.Denied)
 	if status.Region == "" {
 		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n",

@@ -20,8 +20,8 @@ func newHookSignCommand() *cobra.Command {
 		Args:    takes(),
 		Example: "  bizra hook sign",
 		Long: `sign lists the changes in ~/.bizra that lack your signature, asks for your passphrase, and puts them in
-force. Use it after you have edited hook.json, tools.yaml or models.yaml or changed your passphrase, or if your team
-has changed or removed a rule.
+force. Use it after you have edited hook.json, rules.yaml or models.yaml or changed your passphrase. The rules of
+a team need no signature of yours: this machine verifies those of its operators.
 
 Do not sign a change that you did not expect: an agent may have made it.`,
 		RunE: withHome(runHookSign),
@@ -61,5 +61,13 @@ func writeProtection(line lineFunc, protected bool, unsigned []settings.Change) 
 	}
 	if len(unsigned) > 0 {
 		line("", "NOT in force without your signature. If you expected this, run `bizra hook sign`")
+	}
+}
+
+// writeUnproven prints why the rules that the region reports are not in force, if there is a reason.
+func writeUnproven(line lineFunc, reason string) {
+	if reason != "" {
+		line("rules", "%s", visible(reason))
+		line("", "if this lasts, tell an operator; a new line from `bizra invite` begins with the present rules")
 	}
 }

@@ -80,6 +80,7 @@ func writeLaptop(w io.Writer, status *install.Status) {
 	}
 
 	writeProtection(line, status.Protected, status.Unsigned)
+	writeUnproven(line, status.Unproven)
 	if status.Receiver != "" {
 		line("export", "calls are sent to %s", visible(status.Receiver))
 	}

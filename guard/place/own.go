@@ -10,7 +10,7 @@ import (
 
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
 // their names.
-var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json tools.yaml models.yaml models-cache.json
+var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json rules.yaml models.yaml models-cache.json
 	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
 	login.key operator.key invitation.key`)
 

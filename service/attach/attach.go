@@ -209,13 +209,12 @@ func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 	return g.home.Before(ctx, &own)
 }
 
-// ready returns an error unless there is a key and room for the agent, and there are rules. The built-in rules may be
-// weaker than a container's.
+// ready returns an error unless there is a key and room for the agent, and there are rules.
 func (g *Governor) ready(ctx context.Context, agent string) error {
 	if g.agent != nil && !g.hasRules.Load() {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
-		if err := g.home.CheckPin(ctx); err != nil {
+		if err := g.home.AwaitRules(ctx); err != nil {
 			return fmt.Errorf("the region has not sent its rules yet: %w", err)
 		}
 		g.hasRules.Store(true)

@@ -117,11 +117,12 @@ func (c *container) join(ctx context.Context) (*invited.Agent, *govern.Governor,
 	}
 
 	home, err := govern.OpenAlone(ctx, c.dir, settings.Alone{
-		AgentID: agent.ID,
-		Key:     agent.Key,
-		URL:     agent.URL(),
-		Client:  agent.HTTPClient(),
-		Pin:     fmt.Sprintf("%x", agent.Document.Digest()),
+		AgentID:  agent.ID,
+		Key:      agent.Key,
+		URL:      agent.URL(),
+		Client:   agent.HTTPClient(),
+		Region:   agent.Region,
+		Document: agent.Document,
 	})
 	if err != nil {
 		return nil, nil, errors.Join(err, agent.Close())

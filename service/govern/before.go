@@ -36,7 +36,7 @@ func (g *Governor) Before(ctx context.Context, call *Call) Decision {
 		return Decision{Verdict: effect.Deny, Reason: "bizra cannot read this call: " + err.Error()}
 	}
 
-	current, err := g.Current()
+	current, err := g.currentFor(ctx, call.Agent)
 	if err != nil {
 		return WithoutHome(call, g.Dir, err)
 	}
@@ -110,7 +110,7 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 	return decision
 }
 
-// unsignedHint explains why a call is stopped in the mode observe, or by a rule that the team has removed.
+// unsignedHint explains why a call is stopped in the mode observe, or by a rule whose removal is not signed.
 const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: " +
 	"`bizra status` shows them."
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/calltext"
 )
@@ -36,8 +35,8 @@ type Call struct {
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 
-	// Declared is what the developer says about the tool, or nil. An entry in the home's tools.yaml replaces it.
-	Declared *guard.Declaration
+	// Declared is what the developer says about the tool, or nil. A declaration in the constitution replaces it.
+	Declared *effect.Declaration
 
 	// Definition is a digest of the tool's definition, or "". It is in the proof, and an approval ends if it changes.
 	Definition string

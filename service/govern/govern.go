@@ -137,6 +137,15 @@ func (g *Governor) Current() (*Governor, error) {
 	return current, nil
 }
 
+// currentFor is [Governor.Current] before a call of an agent is judged; see [outbox.Outbox.Learn].
+func (g *Governor) currentFor(ctx context.Context, agent string) (*Governor, error) {
+	current, err := g.Current()
+	if err == nil && current.Outbox().Learn(ctx, current.AgentID(agent)) {
+		return g.Current()
+	}
+	return current, err
+}
+
 // recordTimeout limits how long a call may wait for file locks. Agents wait longer for an answer.
 const recordTimeout = 10 * time.Second
 

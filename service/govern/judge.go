@@ -21,7 +21,7 @@ type Judge struct {
 	guard  *guard.Guard
 	rules  []effect.Rule
 	hash   string
-	tools  settings.Declarations
+	tools  effect.Declarations
 	limits budget.Limits
 	floor  *Judge // for [Policy.Floor]; may be nil
 }

@@ -106,7 +106,7 @@ func (g *Governor) BeforeModel(ctx context.Context, request *ModelCall) (*ModelT
 		return nil, Decision{Verdict: effect.Deny, Reason: "bizra cannot read this request: " + err.Error()}
 	}
 
-	current, err := g.Current()
+	current, err := g.currentFor(ctx, request.Agent)
 	if err != nil {
 		return nil, unrecorded(err)
 	}

@@ -15,11 +15,12 @@ type HomeStatus struct {
 	Unsigned  []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
 	Nodes     []string          `json:"nodes"`
 	Record    string            `json:"record"`
-	Region    string            `json:"region,omitempty"` // region of the constitution in use; "" for the built-in one
-	Unsent    []outbox.Unsent   `json:"unsent"`           // records in the outbox, oldest first
-	Rejected  int               `json:"rejected"`         // copies of records that the region did not take in full
-	Denied    map[string]string `json:"denied,omitempty"` // why all calls of an agent are denied, by agent_id
-	Decisions map[string]int    `json:"decisions"`        // of the newest 1000 calls, as are the fields below
+	Region    string            `json:"region,omitempty"`   // region of the constitution in use; "" for the built-in one
+	Unproven  string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
+	Unsent    []outbox.Unsent   `json:"unsent"`             // records in the outbox, oldest first
+	Rejected  int               `json:"rejected"`           // copies of records that the region did not take in full
+	Denied    map[string]string `json:"denied,omitempty"`   // why all calls of an agent are denied, by agent_id
+	Decisions map[string]int    `json:"decisions"`          // of the newest 1000 calls, as are the fields below
 	Errors    int               `json:"errors"`
 	P50Micros int64             `json:"decision_p50_us"`
 	P99Micros int64             `json:"decision_p99_us"`
@@ -44,6 +45,7 @@ func (g *Governor) Status() (*HomeStatus, error) {
 		Nodes:     g.Config.Nodes,
 		Record:    g.Config.Record,
 		Region:    policy.Region,
+		Unproven:  policy.Unproven,
 		Unsent:    unsent,
 		Rejected:  len(g.Glob(outbox.DirRejected, "*")),
 		Denied:    denied,

@@ -1,11 +1,7 @@
 package govern
 
 import (
-	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -32,24 +28,20 @@ func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
 	return home
 }
 
-// containerOf returns a home that has pinned a document with the rules of [fsmtest.Rules].
+// containerOf returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
 func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 	t.Helper()
-	pinned := fsmtest.New(1, 1, fsmtest.Rules).Document
-	target, err := url.Parse(n.URL)
+	reported, err := newHome(t, n.URL).Refresh(t.Context())
 	succeed(t, err)
 
-	routes := http.NewServeMux()
-	routes.Handle("/", httputil.NewSingleHostReverseProxy(target))
-	routes.HandleFunc("/v1/documents/", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", client.MediaJSON)
-		w.Write(pinned.Canonical())
-	})
-	node := httptest.NewServer(routes)
-	t.Cleanup(node.Close)
-
-	pin := fmt.Sprintf("%x", pinned.Digest())
-	agent := settings.Alone{AgentID: "bot", Key: fsmtest.Key("bot"), URL: node.URL, Client: node.Client(), Pin: pin}
+	agent := settings.Alone{
+		AgentID:  "bot",
+		Key:      fsmtest.Key("bot"),
+		URL:      n.URL,
+		Client:   &http.Client{},
+		Region:   reported.Region,
+		Document: fsmtest.New(1, 1, fsmtest.Rules).Document,
+	}
 	home, err := OpenAlone(t.Context(), t.TempDir()+"/volume", agent)
 	succeed(t, err)
 	return home
@@ -67,9 +59,9 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 		removed func(effect.Rule) bool // from the region's rules
 		rule    string
 	}{
-		"signed rules":                          {laptopOf, asking, "uncommitted-work"},
-		"pinned rules":                          {containerOf, asking, "edits"},
-		"pinned rules, and the region has none": {containerOf, every, "edits"},
+		"signed rules":   {laptopOf, asking, "uncommitted-work"},
+		"verified rules": {containerOf, asking, "edits"},
+		"verified rules, and the region has none": {containerOf, every, "edits"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			node := region(t, func(d *federation.Document) {

@@ -1,13 +1,13 @@
 package govern
 
 import (
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/settings"
 )
 
-// withDeclaration returns a call with the person's declaration of its tool, if there is one.
-func withDeclaration(tools settings.Declarations, call *Call) *Call {
+// withDeclaration returns a call with the constitution's declaration of its tool, if there is one.
+func withDeclaration(tools effect.Declarations, call *Call) *Call {
 	declaration := tools.Find(call.Tool)
 	if declaration == nil {
 		return call
@@ -37,4 +37,10 @@ func (c *Call) describeTool(meta *wire.CallMeta) {
 	if c.Definition != "" {
 		meta.Definition = c.Definition
 	}
+}
+
+// Tools returns the declarations of tools in the constitution. The caller must not change them.
+func (g *Governor) Tools() effect.Declarations {
+	judge, _ := g.liveJudge() // judging a call reports the error
+	return judge.tools
 }

@@ -2,20 +2,17 @@ package govern
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
-
-const smallRefunds = "refund: {does: pays, labels: [{label: small, argument: amount, at_most: 100}]}\n"
 
 func callOf(t *testing.T, tool, input string) *Call {
 	t.Helper()
@@ -24,72 +21,50 @@ func callOf(t *testing.T, tool, input string) *Call {
 	return &Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Folder: "/home/ada/shop"}
 }
 
+// TestToolsNeedASignature: an agent that edits the copy of the rules cannot declare a payment harmless.
 func TestToolsNeedASignature(t *testing.T) {
 	h, key := signedHome(t, settings.Enforce)
-	want := func(when string, small effect.Verdict, unsigned string) {
-		t.Helper()
-		wantVerdict(t, h, when, callOf(t, "refund", `{"amount":20}`), small)
-		wantVerdict(t, reopen(t, h), when, callOf(t, "refund", `{"amount":20}`), small)
-		wantVerdict(t, h, when, callOf(t, "refund", `{"amount":500}`), effect.Deny)
-		if got := reopen(t, h).Unsigned(nil); (len(got) == 0) != (unsigned == "") || !strings.Contains(fmt.Sprint(got), unsigned) {
-			t.Errorf("%s: unsigned are %v, want %q", when, got, unsigned)
-		}
+	plantTools(t, h, effect.Declarations{"refund": {Does: "reads"}})
+	wantVerdict(t, h, "before the signature", callOf(t, "refund", `{"amount":20}`), effect.Deny)
+	if got := unsignedIn(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
+		t.Errorf("unsigned are %v, want the rules", got)
 	}
 
-	succeed(t, plant(h, settings.FileTools, smallRefunds))
-	want("before the signature", effect.Deny, `"refund" is {"does":"pays"`)
-	succeed(t, h.Reload(), h.Sign(key, nil, settings.SettingTools), plant(h, settings.FileTools, "# a comment\n"+smallRefunds))
-	want("after it", effect.Allow, "")
-	succeed(t, plant(h, settings.FileTools, "refund: {does: reads}"))
-	want("after an edit", effect.Allow, `"refund" is {"does":"reads"}`)
-	succeed(t, plant(h, settings.FileTools, "refund: {does: all}"), h.Reload())
-	if err := h.Sign(key, nil, settings.SettingTools); err == nil {
-		t.Error("an invalid file was signed")
-	}
-
-	want("with a fault", effect.Allow, `does is "all"`)
-	succeed(t, os.Remove(h.Path(settings.FileTools)))
-	want("after a deletion", effect.Allow, `"refund" is removed`)
-	succeed(t, h.Reload(), h.Sign(key, nil, settings.SettingTools))
-	want("after a signed deletion", effect.Deny, "")
+	policy, err := h.Policy()
+	succeed(t, err, h.Sign(key, policy))
+	wantVerdict(t, h, "after it", callOf(t, "refund", `{"amount":21}`), effect.Allow)
 }
 
-func TestToolsWithoutAnApprover(t *testing.T) {
+func plantTools(t *testing.T, h *Governor, tools effect.Declarations) {
+	t.Helper()
+	policy := settings.DefaultPolicy()
+	policy.Region = "eu"
+	policy.Tools = tools
+	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), policy, false))
+}
+
+func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
 	h := offline(t)
-	succeed(t, plant(h, settings.FileTools, "mcp__a__*: {does: pays}\nmcp__a__get_*: {does: reads}\nmcp__a__get_x: {arguments: {text: command}}"))
+	plantTools(t, h, effect.Declarations{
+		"mcp__a__*":     {Does: "pays"},
+		"mcp__a__get_*": {Does: "reads"},
+		"mcp__a__get_x": {Arguments: map[string]string{"text": "command"}},
+	})
+	policy, err := h.Policy()
+	succeed(t, err)
+
 	for tool, rule := range map[string]string{
 		"mcp__a__note":  "payment",
 		"mcp__a__get_y": "",
 		"mcp__a__get_x": "personal-files",
 		"mcp__b__note":  "",
 	} {
-		c := callOf(t, tool, `{"text":"`+deniedCommand+`"}`)
-		c.Declared = &guard.Declaration{Does: "changes"}
-		p, err := reopen(t, h).Policy()
-		succeed(t, err)
-		if d, replayed := h.Before(t.Context(), c), NewJudge(p).JudgeCall(c, Machine{}); d.Rule != rule || replayed.Rule != rule {
-			t.Errorf("%s: %+v, and %+v in a replay; want the rule %q", tool, d, replayed, rule)
-		}
-	}
-
-	var most strings.Builder
-	for i := range settings.ToolsMax {
-		fmt.Fprintf(&most, "t%d: {}\n", i)
-	}
-
-	for text, fault := range map[string]string{
-		"":                      "",
-		most.String():           "",
-		most.String() + "x: {}": "at most 1000",
-		strings.Repeat("#", settings.ToolsBytesMax):   "",
-		strings.Repeat("#", settings.ToolsBytesMax+1): "at most 1000",
-		"a: {dose: reads}":                            "dose",
-		"a: {}\na: {}":                                "already defined",
-		"a: {}\n---\nb: {}":                           "second document",
-	} {
-		succeed(t, plant(h, settings.FileTools, text))
-		if d := h.Before(t.Context(), callOf(t, "note", `{}`)); (d.Verdict == effect.Allow) != (fault == "") || !strings.Contains(d.Reason, fault) {
-			t.Errorf("with the file %.30q: %+v, want the fault %q", text, d, fault)
+		call := callOf(t, tool, `{"text":"`+deniedCommand+`"}`)
+		call.Declared = &effect.Declaration{Does: "changes"}
+		live := h.Before(t.Context(), call)
+		replayed := NewJudge(policy).JudgeCall(call, Machine{})
+		if live.Rule != rule || replayed.Rule != rule {
+			t.Errorf("%s: %+v, and %+v in a replay; want the rule %q", tool, live, replayed, rule)
 		}
 	}
 }
@@ -101,13 +76,13 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	shop, _ := twoProjects(t)
-	settle := func(amount, label, definition string) *Call {
+	settle := func(amount, declared, definition string) *Call {
 		c := callOf(t, "settle", `{"amount":`+amount+`}`)
 		c.Folder = shop
-		c.Declared = &guard.Declaration{Does: "pays", Label: label}
+		c.Declared = &effect.Declaration{Does: "pays"}
 		c.Definition = definition
-		if label == "other" {
-			c.Declared = &guard.Declaration{Does: "pays", Arguments: map[string]string{"q": "sql"}}
+		if declared == "other" {
+			c.Declared = &effect.Declaration{Does: "pays", Arguments: map[string]string{"q": "sql"}}
 		}
 		return c
 	}
@@ -139,16 +114,5 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 		return p.data["approval"] == w.Call && strings.Contains(meta, "definition:v1") && strings.Contains(meta, "does:pays")
 	}) {
 		t.Error("no proof of the approved call has its declaration and its definition")
-	}
-}
-
-func TestTypoInToolsFileIsNamedPlainly(t *testing.T) {
-	for text, want := range map[string]string{
-		"refund:\n  dose: pays": "line 2: field dose not found: see",
-		"refund: pays":          "line 1: the value is of the wrong kind: see",
-	} {
-		if _, err := settings.ParseDeclarations([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%q gives %v, want %q", text, err, want)
-		}
 	}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
@@ -36,7 +35,7 @@ func Sign(ctx context.Context, cfg Config, g *govern.Governor) ([]string, error)
 		return nil, err
 	}
 
-	changes := g.Unsigned(rules)
+	changes := g.ToSign(rules)
 	if err := g.CheckDocuments(changedNames(changes)...); err != nil {
 		return nil, err
 	}
@@ -135,7 +134,7 @@ func changedNames(changes []settings.Change) []string {
 	return names
 }
 
-// signTeam signs the name of this machine. If the team has changed, it also signs the team and its rules.
+// signTeam signs the name of this machine. If the team has changed, it also signs the team and its document.
 func (h *installation) signTeam(key pci.Signer) error {
 	if err := h.governor.Reload(); err != nil || key == nil {
 		return err
@@ -144,15 +143,8 @@ func (h *installation) signTeam(key pci.Signer) error {
 		return h.governor.Sign(key, nil, settings.SettingName)
 	}
 
-	t, err := team.Read(h.Dir)
-	if err != nil {
-		return err
-	}
-
-	rules := settings.DefaultPolicy() // an agent may have changed the idle region of this machine
-	if t != nil {
-		rules = settings.PolicyOf(&t.Parsed.Constitution)
-	}
+	// These rules count only without a team. An agent may have changed the idle region of this machine.
+	rules := settings.DefaultPolicy()
 	return h.governor.Sign(key, rules, settings.SettingName, settings.SettingTeam)
 }
 

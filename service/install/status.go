@@ -39,6 +39,7 @@ type Status struct {
 	Mode       string            `json:"mode"`
 	Protected  bool              `json:"protected"`          // settings need the approver's signature
 	Unsigned   []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unproven   string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
 	Receiver   string            `json:"receiver,omitempty"` // URL to which calls are exported
 	Region     string            `json:"region"`
 	Federation string            `json:"federation"`
@@ -170,6 +171,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 	s.Denied = of.Denied
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
+	s.Unproven = of.Unproven
 
 	to, err := calllog.Receiver(governor)
 	s.Receiver = to.URL

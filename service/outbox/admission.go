@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -43,6 +44,9 @@ type admission struct {
 	// Terms is a digest of what people can change to end a refusal: the federation document, the agent's
 	// registration and its key.
 	Terms string `json:"terms,omitempty"`
+
+	Who  *effect.Who `json:"who,omitempty"`
+	Seal string      `json:"seal,omitempty"` // of Who; see [Outbox.seal]
 }
 
 // CheckAdmitted returns an error if the region takes no record of an agent until a person does something.
@@ -52,26 +56,13 @@ func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 		return nil
 	}
 
-	var own, all store.Pause
-	_ = o.store.View(func(tx *store.Tx) { // the call fails later if the store cannot be read
-		pauses := tx.Pauses()
-		own = pauses[agentID]
-		all = pauses[""]
-	})
+	own, offline := o.readPauses(agentID)
 	known := o.lastAdmission(agentID)
-
-	// A negative age means that the clock was set back.
-	age := time.Since(known.Asked)
-	expired := age < 0 || age > admissionTTL
-
-	// While the submitter cannot reach the region, a question would only delay the call.
-	untilRetry := time.Until(all.Until)
-	offline := -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
 
 	// A refused agent asks each time, so that it works as soon as an operator has helped.
 	if known.problem(own) != "" {
 		known = o.askAgain(ctx, agentID)
-	} else if expired && !offline {
+	} else if isExpired(known.Asked) && !offline {
 		known = o.askAdmission(ctx, agentID)
 	}
 
@@ -79,6 +70,22 @@ func (o *Outbox) CheckAdmitted(ctx context.Context, agentID string) error {
 		return errors.New(problem)
 	}
 	return nil
+}
+
+// isExpired reports whether an answer is too old, or the clock was set back since.
+func isExpired(asked time.Time) bool {
+	age := time.Since(asked)
+	return age < 0 || age > admissionTTL
+}
+
+// readPauses returns the pause of an agent's records. offline means that the submitter cannot reach the region, so that
+// a question would only delay a call.
+func (o *Outbox) readPauses(agentID string) (own store.Pause, offline bool) {
+	var pauses map[string]store.Pause
+	_ = o.store.View(func(tx *store.Tx) { pauses = tx.Pauses() }) // the call fails later if the store cannot be read
+
+	untilRetry := time.Until(pauses[""].Until)
+	return pauses[agentID], -attemptTimeout < untilRetry && untilRetry <= pauseUnreachableMax
 }
 
 // problem returns why the calls of an agent are denied, or "". own is the pause of the agent's records.
@@ -96,7 +103,7 @@ func (o *Outbox) admissionPath(agentID string) string {
 // lastAdmission returns the stored answer about an agent. Without one, it returns an answer that has expired.
 func (o *Outbox) lastAdmission(agentID string) admission {
 	var known admission
-	if found, _ := homefile.ReadJSON(o.admissionPath(agentID), &known); !found {
+	if found, _ := homefile.ReadJSON(o.admissionPath(agentID), &known); !found || known.Agent != agentID {
 		return admission{Agent: agentID}
 	}
 	return known
@@ -111,11 +118,15 @@ func (o *Outbox) forgetRefusal(agentID string) {
 
 // askAgain is [Outbox.askAdmission] for a refused agent. A new constitution may have ended the refusal.
 func (o *Outbox) askAgain(ctx context.Context, agentID string) admission {
-	limited, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
-	defer cancel()
-	_, _ = o.settings.Refresh(limited) // the stored one stays in force
-
+	o.refreshBriefly(ctx)
 	return o.askAdmission(ctx, agentID)
+}
+
+// refreshBriefly reads the rules while a call waits.
+func (o *Outbox) refreshBriefly(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, o.AdmissionTimeout)
+	defer cancel()
+	_, _ = o.settings.Refresh(ctx) // the stored ones stay in force
 }
 
 // askAdmission asks the region about an agent, and stores the answer. Without an answer, the last one stays.
@@ -138,6 +149,11 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	// If the context has ended, the region has not had its time to answer.
 	if ctx.Err() != nil {
 		return known
+	}
+
+	if err == nil {
+		known.Who = whoOf(agentID, public, &registered)
+		known.Seal = o.seal(agentID, known.Who)
 	}
 
 	// No person has made such a registration, so it must not count as a change of the terms.
@@ -163,6 +179,7 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	}
 
 	known.Asked = time.Now()
+	o.identities.note(&known, err == nil)
 	isRefusal := known.Problem != ""
 
 	// The error is dropped, because without the file the next call asks again.

@@ -81,6 +81,7 @@ func (o *Outbox) forgetRegion(tx *store.Tx) error {
 		tx.PutPause(store.Pause{Agent: agentID})
 	}
 
+	o.identities.forget()
 	if err := os.RemoveAll(o.settings.Path(dirAdmissions)); err != nil {
 		return err
 	}

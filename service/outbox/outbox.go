@@ -44,7 +44,8 @@ type process struct {
 	AdmissionTimeout time.Duration
 	Served           atomic.Bool // this process runs [Outbox.Serve]
 
-	wake chan struct{} // tells [Outbox.Serve] of new items
+	wake       chan struct{} // tells [Outbox.Serve] of new items
+	identities identities
 }
 
 // New returns the outbox in a store.
@@ -53,6 +54,7 @@ func New(inForce *settings.Settings, records *store.Store) *Outbox {
 		SubmitTimeout:    hookDrainTimeout,
 		AdmissionTimeout: admissionTimeout,
 		wake:             make(chan struct{}, 1),
+		identities:       identities{byAgent: map[string]identity{}},
 	}}
 }
 

@@ -2,7 +2,6 @@ package settings
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -16,9 +15,8 @@ import (
 	"github.com/bizra/bizra/service/homefile"
 )
 
-// A home without a user, such as the volume of a container, has no approver who signs its rules. The digest of a
-// federation document takes that part: the rules of that document apply beside the region's, and the stricter decision
-// counts.
+// A home without a user, such as the volume of a container, has no approver who signs its rules. It follows the
+// signatures of the operators, from the document of its invitation on; see chain.go.
 
 // Alone is the only agent of a home without a user.
 type Alone struct {
@@ -26,7 +24,9 @@ type Alone struct {
 	Key     *pci.PrivateKey
 	URL     string       // of its region
 	Client  *http.Client // reaches that URL
-	Pin     string       // see [Config.Pin]
+
+	Region   string
+	Document *federation.Document // in force when the agent joined
 }
 
 // CheckAlone returns an error if a folder belongs to a user.
@@ -53,11 +53,12 @@ func OpenAlone(dir string, agent Alone) (*Home, error) {
 		return nil, fmt.Errorf("%s has the records of another region: choose an empty folder", dir)
 	}
 	home.shared.region = agent.Client
+	home.shared.invited = &origin{Region: agent.Region, Document: agent.Document.Canonical()}
 	return home, nil
 }
 
 // IsAlone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
-func (s *Settings) IsAlone() bool { return s.Config.Pin != "" && !s.Protected() }
+func (s *Settings) IsAlone() bool { return s.Config.Alone && !s.Protected() }
 
 // BelongsTo reports whether the home has the id and the key of an agent.
 func (s *Settings) BelongsTo(agent Alone) bool {
@@ -68,7 +69,7 @@ func (s *Settings) BelongsTo(agent Alone) bool {
 // GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key.
 func (h *Home) GiveTo(agent Alone) error {
 	err := h.Configure(func(c *Config) {
-		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Pin: agent.Pin}
+		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Alone: true}
 	})
 	if err != nil || h.BelongsTo(agent) {
 		return err
@@ -97,38 +98,14 @@ func (s *Settings) Nodes() []string {
 	return named
 }
 
-// CheckPin returns nil if the home has the rules of the pinned document. If it does not have them yet, CheckPin asks
-// the region.
-func (s *Settings) CheckPin(ctx context.Context) error {
-	if p, _ := s.Policy(); p != nil && p.Pinned != nil && p.Pinned.Document == s.Config.Pin {
-		return nil
-	}
+// AwaitRules reads the rules before the first call of a container. If that fails, the rules of an earlier start will
+// do. Without those it returns an error, because the invitation's document lacks the region's own layer.
+func (s *Settings) AwaitRules(ctx context.Context) error {
 	_, err := s.Refresh(ctx)
-	return err
-}
-
-// pinned returns the rules of the pinned document, or nil. With an approver, the signed rules count instead.
-func (s *Settings) pinned(ctx context.Context, region *client.Client) (*Policy, error) {
-	if !s.IsAlone() {
-		return nil, nil //nolint:nilnil // there is no pin
+	if err != nil && s.Refreshed().IsZero() {
+		return err
 	}
-
-	text, err := region.DocumentText(ctx, s.Config.Pin)
-	if err != nil {
-		return nil, err
-	}
-
-	document, err := federation.Parse(text)
-	if err != nil {
-		return nil, fmt.Errorf("read the pinned document: %w", err)
-	}
-	if digest := document.Digest(); hex.EncodeToString(digest[:]) != s.Config.Pin {
-		return nil, fmt.Errorf("the node sent the document %x, not %s: check its address", digest, s.Config.Pin)
-	}
-
-	policy := PolicyOf(&document.Constitution)
-	policy.Document = s.Config.Pin
-	return policy, nil
+	return nil
 }
 
 // tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not

@@ -45,7 +45,7 @@ type Config struct {
 	Record  string   `json:"record"`  // what the region gets of inputs and results: [RecordDigest] or [RecordFull]
 	OnPass  string   `json:"on_pass"` // answer for a harmless call: [PassDefer] or [PassAllow]
 
-	Pin string `json:"pin,omitempty"` // digest of a federation document whose rules always apply; see [OpenAlone]
+	Alone bool `json:"alone,omitempty"` // the home has no user; see [OpenAlone]
 }
 
 func (c Config) withDefaults() Config {

@@ -18,14 +18,13 @@ import (
 
 // documents has the documents that are in force.
 type documents struct {
-	tools     Declarations
 	models    *models.Config
 	modelsErr error // only without an approver key; it stops the gateway, but no hook
 }
 
 // IsDocument reports whether a setting is the content of a file. Its [Change] then lists the entries that differ.
 func IsDocument(setting string) bool {
-	return setting == SettingTools || setting == SettingModels
+	return setting == SettingOwnRules || setting == SettingModels
 }
 
 // documentSetting returns a file's content as JSON, "" if it has none, or the text of an error.
@@ -52,14 +51,10 @@ func documentIn(setting string, content any) error {
 	return nil
 }
 
-func (s *Settings) applyDocuments(from values) error {
+func (s *Settings) applyDocuments(from values) {
 	s.documents = documents{models: &models.Config{}}
 	s.modelsErr = documentIn(from[SettingModels], s.models)
-	return documentIn(from[SettingTools], &s.tools)
 }
-
-// Tools returns the content of [FileTools]. The caller must not change it.
-func (s *Settings) Tools() Declarations { return s.tools }
 
 // Models returns the content of [FileModels] that is in force now. The caller must not change it.
 func (s *Settings) Models() (*models.Config, error) {
@@ -72,22 +67,23 @@ func (s *Settings) Models() (*models.Config, error) {
 
 // CheckDocuments returns the faults in the files of the named settings. Call it before you ask for the passphrase.
 func (s *Settings) CheckDocuments(names ...string) (err error) {
-	for _, name := range names {
-		if IsDocument(name) {
-			err = errors.Join(err, documentIn(s.found[name], new(any)))
-		}
+	if slices.Contains(names, SettingModels) {
+		err = documentIn(s.found[SettingModels], new(any))
+	}
+	if slices.Contains(names, SettingOwnRules) {
+		err = errors.Join(err, s.checkOwnRules())
 	}
 	return err
 }
 
 // entriesOf returns the entries of a document as JSON, by their names for a person.
-func entriesOf(name, setting string) (map[string]string, error) {
+func entriesOf(setting string) (map[string]string, error) {
 	var top map[string]json.RawMessage
 	err := documentIn(setting, &top)
 	entries := map[string]string{}
 	for key, value := range top {
 		var section map[string]json.RawMessage
-		if name == SettingTools || json.Unmarshal(value, &section) != nil {
+		if json.Unmarshal(value, &section) != nil {
 			entries[fmt.Sprintf("%q", key)] = string(value)
 		}
 		for entry, value := range section {
@@ -99,9 +95,9 @@ func entriesOf(name, setting string) (map[string]string, error) {
 }
 
 // documentChange describes the entries that differ between two values of a setting, one in each line.
-func documentChange(name, signed, found string) string {
-	was, _ := entriesOf(name, signed)
-	now, err := entriesOf(name, found)
+func documentChange(signed, found string) string {
+	was, _ := entriesOf(signed)
+	now, err := entriesOf(found)
 	if err != nil {
 		return found
 	}

@@ -18,7 +18,7 @@ const (
 	FileApprover = "approver.key" // encrypted; see package internal/keyfile
 	FileReceiver = "otlp.key"     // receiver of the log; it may have a token, and no agent may read a key
 	FileTeam     = "team.json"    // region that the user has joined
-	FileTools    = "tools.yaml"   // declarations of tools
+	FileRules    = "rules.yaml"   // the person's layer of rules
 	FileModels   = "models.yaml"  // backends of the gateway
 	FilePolicy   = "policy.json"  // the region's
 	FileStore    = "calls.db"     // see package store

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -18,29 +19,65 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/homefile"
 )
 
-// Policy is the part of a constitution that decides about calls of tools and models.
+// Policy has all that decides about calls of tools and models. It must not be changed.
 type Policy struct {
-	Region   string              `json:"region,omitempty"` // region of the constitution; "" for the built-in one
-	Hash     string              `json:"policy_hash"`
-	Document string              `json:"document_digest,omitempty"` // of the federation document
-	Closed   bool                `json:"closed,omitempty"`          // agents cannot register themselves in the region
+	Region   string `json:"region,omitempty"` // region of the constitution; "" for the built-in one
+	Hash     string `json:"policy_hash"`
+	Document string `json:"document_digest,omitempty"` // of the federation document
+	Closed   bool   `json:"closed,omitempty"`          // agents cannot register themselves in the region
+	Source   string `json:"source,omitempty"`          // digest of the built-in constitution's text
+	Unproven string `json:"unproven,omitempty"`        // why the rules that the region reports are not in force
+
+	// Rules and Labels are those of the federation and the region, which the region applies too.
 	Rules    []effect.Rule       `json:"rules"`
 	Labels   map[string][]string `json:"labels,omitempty"`
+	Tools    effect.Declarations `json:"tools,omitempty"`
 	Spending budget.Limits       `json:"spending,omitzero"`
-	Source   string              `json:"source,omitempty"` // digest of the built-in constitution's text
-	Pinned   *Policy             `json:"pinned,omitempty"` // rules of the document that [Config.Pin] names
 
-	// Floor has the rules that the approver signed, or the pinned ones, if they differ. The stricter decision counts.
-	Floor *Policy      `json:"-"`
-	Tools Declarations `json:"-"` // of the home
+	// Person has the rules of [FileRules], or is nil. See also [Policy.ProjectLayer].
+	Person *constitution.Layer `json:"-"`
+	// Floor has the rules that the approver signed, if Rules may be weaker. The stricter decision counts. A machine
+	// that has joined a team has none, because it verifies its operators' signatures.
+	Floor *Policy `json:"-"`
+
+	lost, ownRulesLost []string // what the files lack of Floor, and of the person's signed rules
+	reported           *Policy  // with a Floor: the region's own, which the approver may sign
+	parsed             *layerCache
 }
 
-// PolicyOf returns the policy of a constitution.
-func PolicyOf(c *constitution.Constitution) *Policy {
-	return &Policy{Hash: c.PolicyHash(), Rules: c.Rules, Labels: c.Labels, Spending: c.Spending}
+// PolicyOf returns the policy of a constitution, with the layer of a region if one is given.
+func PolicyOf(c *constitution.Constitution, region ...*constitution.Layer) *Policy {
+	all := constitution.Stack(c.Layer(), constitution.Stack(region...))
+	return &Policy{
+		Hash:     c.PolicyHash(),
+		Rules:    all.Rules,
+		Labels:   all.Labels,
+		Tools:    c.Tools,
+		Spending: c.Spending,
+		parsed:   &layerCache{},
+	}
+}
+
+// regionPolicy is [PolicyOf] for a region, under the federation document with a digest.
+func regionPolicy(region, document string, shared *constitution.Constitution, own *constitution.Layer) *Policy {
+	policy := PolicyOf(shared, own)
+	policy.Region = region
+	policy.Document = document
+	policy.Closed = !shared.Limits.OpenRegistration
+	return policy
+}
+
+// SelectsAgents reports whether a rule depends on who makes a call.
+func (p *Policy) SelectsAgents() bool {
+	selects := func(rule effect.Rule) bool { return len(rule.Match.Who)+len(rule.Match.UnlessWho) > 0 }
+	if p.Person != nil && slices.ContainsFunc(p.Person.Rules, selects) {
+		return true
+	}
+	return slices.ContainsFunc(p.Rules, selects) || (p.Floor != nil && p.Floor.SelectsAgents())
 }
 
 // DefaultPolicy returns the policy of the built-in constitution.
@@ -52,45 +89,97 @@ func DefaultPolicy() *Policy {
 	return PolicyOf(c)
 }
 
-// Policy returns the home's copy of the region's constitution. Before the first contact with a region, it returns the
-// built-in constitution. Reading a copy is much faster than parsing a constitution.
+// Policy returns the rules in force. It does not ask the region.
 //
-// The two copies have separate files, so that a hook without the region's copy cannot overwrite one that arrives at the
-// same time.
-//
-// Any program of the user can write the copies. So a judge also applies the rules that the approver signed last.
+// Any program of the user can write the home's copy of the region's rules. So a machine that has joined a team uses
+// those that it has verified. Any other also applies those that its approver signed last.
 func (s *Settings) Policy() (*Policy, error) {
-	p, err := s.storedPolicy()
-	if p != nil {
-		p = s.withSignedRules(p)
+	policy, err := s.PolicyOrDefault()
+	if err != nil {
+		return nil, err
 	}
-	return p, err
+	return policy, nil
 }
 
-func (s *Settings) withSignedRules(p *Policy) *Policy {
-	both := *p
-	both.Tools = s.tools
-	if s.signed != nil && len(p.lacks(s.signed.Rules)) > 0 {
-		both.Floor = s.signed.Rules
+// verifiedPolicy returns the rules of a machine that has joined a team.
+func (s *Settings) verifiedPolicy(reported *Policy) (*Policy, error) {
+	verified, err := s.verifiedChain()
+	if err != nil {
+		return s.withFloor(reported), err
 	}
-	return &both
+
+	// The region takes only proofs that name its own document, whichever rules decide here.
+	policy := *verified.policy
+	if reported.Region == policy.Region {
+		policy.Hash = reported.Hash
+		policy.Document = reported.Document
+		policy.Unproven = reported.Unproven
+	}
+	return &policy, nil
 }
 
-// lacks returns the names of the rules of another policy that p does not have in the same form, "labels" if those
-// differ, and the limits on spending that p lifts. If there are none, p is at least as strict.
-func (p *Policy) lacks(other *Policy) (names []string) {
-	for _, r := range other.Rules {
-		if !slices.ContainsFunc(p.Rules, func(own effect.Rule) bool {
-			return own.Name == r.Name && own.Decision == r.Decision && SameMatch(own.Match, r.Match)
-		}) {
-			names = append(names, r.Name)
+// withFloor returns a copy of a policy, with what it lacks of the signed one.
+func (s *Settings) withFloor(reported *Policy) *Policy {
+	policy := *reported
+	if s.signed == nil {
+		return &policy
+	}
+
+	policy.lost = reported.lacks(s.signed.Rules)
+	if len(policy.lost) > 0 {
+		policy.Floor = s.signed.Rules
+		policy.reported = reported
+
+		// Even a new declaration can weaken a rule: it may say that a payment only reads.
+		policy.Tools = s.signed.Rules.Tools
+	}
+	return &policy
+}
+
+// lacks names the parts of another policy that p does not have in the same form. If there are none, p is at least as
+// strict.
+func (p *Policy) lacks(other *Policy) []string {
+	names := lostFrom(
+		&constitution.Layer{Labels: other.Labels, Rules: other.Rules},
+		&constitution.Layer{Labels: p.Labels, Rules: p.Rules},
+	)
+	if !maps.EqualFunc(p.Tools, other.Tools, sameDeclaration) {
+		names = append(names, "tools")
+	}
+	return append(names, LiftedLimits(other.Spending, p.Spending)...)
+}
+
+// lostFrom returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
+func lostFrom(was, next *constitution.Layer) (names []string) {
+	byName := make(map[string]*effect.Rule, len(next.Rules))
+	for i := range next.Rules {
+		byName[next.Rules[i].Name] = &next.Rules[i]
+	}
+	for _, rule := range was.Rules {
+		if kept, found := byName[rule.Name]; !found || !SameRule(kept, &rule) {
+			names = append(names, rule.Name)
 		}
 	}
 
-	if !maps.EqualFunc(p.Labels, other.Labels, sameSet) {
-		names = append(names, "labels")
+	for label, patterns := range was.Labels {
+		isRemoved := func(pattern string) bool { return !slices.Contains(next.Labels[label], pattern) }
+		if slices.ContainsFunc(patterns, isRemoved) {
+			return append(names, "labels")
+		}
 	}
-	return append(names, LiftedLimits(other.Spending, p.Spending)...)
+	return names
+}
+
+func sameDeclaration(a, b effect.Declaration) bool {
+	return a.Does == b.Does && maps.Equal(a.Arguments, b.Arguments) && sameSet(a.Keep, b.Keep)
+}
+
+// SameRule reports whether two rules differ at most in their messages.
+func SameRule(a, b *effect.Rule) bool {
+	sameCalls := SameMatch(a.Match, b.Match) && a.When == b.When && a.Above == b.Above
+	sameAnswer := a.Decision == b.Decision && a.Trial == b.Trial
+	sameApproval := a.By == b.By && a.WithinMillis == b.WithinMillis
+	return a.Name == b.Name && sameCalls && sameAnswer && sameApproval
 }
 
 // SameMatch reports whether two matches name the same effects, in any order.
@@ -106,6 +195,11 @@ func sameSet[T ~string](a, b []T) bool {
 	return slices.Equal(a, b) || slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
 }
 
+// storedPolicy returns the home's copy of what the region reported. Before the first contact, it returns the built-in
+// constitution. Reading a copy is much faster than parsing a constitution.
+//
+// The two copies have separate files, so that a hook without the region's copy cannot overwrite one that arrives at the
+// same time.
 func (s *Settings) storedPolicy() (*Policy, error) {
 	for _, file := range []string{FilePolicy, FileBuiltIn} {
 		text, err := homefile.ReadBounded(s.Path(file))
@@ -149,12 +243,8 @@ func (c *policyCache) decode(data []byte) *Policy {
 		return nil
 	}
 
-	hasPinnedRules := policy.Pinned != nil && len(policy.Pinned.Rules) > 0
-	if len(policy.Rules) == 0 && !hasPinnedRules {
+	if len(policy.Rules) == 0 {
 		return nil // without rules, every call would run
-	}
-	if policy.Pinned != nil && len(policy.lacks(policy.Pinned)) > 0 {
-		policy.Floor = policy.Pinned
 	}
 
 	c.text = data
@@ -162,13 +252,23 @@ func (c *policyCache) decode(data []byte) *Policy {
 	return &policy
 }
 
-// PolicyOrDefault is like [Settings.Policy], but with an error it returns the built-in policy.
-func (s *Settings) PolicyOrDefault() (*Policy, error) {
-	p, err := s.Policy()
-	if err != nil {
-		return s.withSignedRules(DefaultPolicy()), err
+// PolicyOrDefault is like [Settings.Policy], but also returns a policy with an error. The built-in rules then take the
+// place of a copy that cannot be read.
+func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
+	reported, readErr := s.storedPolicy()
+	if readErr != nil {
+		reported = DefaultPolicy()
 	}
-	return p, nil
+
+	if s.origin() == nil {
+		policy = s.withFloor(reported)
+	} else {
+		policy, err = s.verifiedPolicy(reported)
+	}
+
+	policy.parsed = &s.shared.layers
+	s.addPersonLayer(policy)
+	return policy, errors.Join(readErr, err)
 }
 
 // sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has
@@ -178,7 +278,9 @@ func sourceOfDefault() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Refresh reads the constitution in force from the region and saves a copy for the hooks.
+// Refresh reads the rules from the region, saves them for other processes, and returns them as the region reported
+// them. In a team, rules without their operators' signatures are no error, but do not come into force; see
+// [Policy.Unproven].
 func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	region := s.Connect(RefreshConfig())
 	defer region.Close()
@@ -188,22 +290,32 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 		return nil, err
 	}
 
-	parsed, err := constitution.ParseCanonical(got.Constitution)
-	if err == nil && parsed.PolicyHash() != got.PolicyHash {
+	shared, own, err := operate.Layers(got)
+	if err == nil && shared.PolicyHash() != got.PolicyHash {
 		err = errors.New("its hash is not the one that the node reported")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the region's constitution: %w", err)
 	}
 
-	policy := PolicyOf(parsed)
-	policy.Region = got.Region
-	policy.Document = got.DocumentDigest
-	policy.Closed = !parsed.Limits.OpenRegistration
-	if policy.Pinned, err = s.pinned(ctx, region); err != nil {
-		return nil, err
+	policy := regionPolicy(got.Region, got.DocumentDigest, shared, own)
+	if s.origin() != nil {
+		if err := s.followRegion(ctx, got, region); errors.Is(err, errUnproven) {
+			policy.Unproven = err.Error()
+		} else if err != nil {
+			return nil, fmt.Errorf("verify the region's rules: %w", err)
+		}
 	}
 	return policy, homefile.WriteJSON(s.Path(FilePolicy), policy, false)
+}
+
+// Refreshed returns when a process last read the rules from the region, or the zero time.
+func (s *Settings) Refreshed() time.Time {
+	info, err := os.Stat(s.Path(FilePolicy))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
 }
 
 // RefreshConfig returns the settings of the client that reads the constitution.

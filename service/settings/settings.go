@@ -26,8 +26,10 @@ type Settings struct {
 	Dir    string
 	Config Config // without changes that lack the approver's signature
 
-	signed *signedSettings // nil if the user has no approver key
-	found  values          // in the files; nil without an approver key
+	signed   *signedSettings // nil if the user has no approver key
+	found    values          // in the files; nil without an approver key
+	team     teamFile
+	ownRules layerFile
 	documents
 	secret []byte
 	stamps []stamp // of the files before they were read; only in the results of Current
@@ -39,11 +41,14 @@ type Settings struct {
 type shared struct {
 	seen     seenSignature
 	policies policyCache
+	chain    seenChain
+	layers   layerCache
 	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
 	settle   time.Duration            // settleTime, except in tests
 
-	region *http.Client // of a container; see [OpenAlone]
-	keysMu sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
+	region  *http.Client // of a container; see [OpenAlone]
+	invited *origin      // of a container
+	keysMu  sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
 }
 
 func load(dir string, common *shared) (*Settings, error) {
@@ -69,11 +74,18 @@ func load(dir string, common *shared) (*Settings, error) {
 		return nil, fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
 	}
 
+	loaded.team = loaded.readTeam()
+	loaded.ownRules = newLayerFile(homefile.ReadBounded(loaded.Path(FileRules)))
 	loaded.applySignature()
 	if !loaded.Protected() {
-		err = loaded.applyDocuments(loaded.valuesInFiles())
+		loaded.applyDocuments(loaded.valuesInFiles())
 	}
-	return loaded, err
+
+	// A container has no person, so only its agent can have written another mode into the file.
+	if common.invited != nil {
+		loaded.Config.Mode = Enforce
+	}
+	return loaded, nil
 }
 
 // Current returns the settings that are in force now. If it returns the same pointer as before, neither they nor the
@@ -159,7 +171,7 @@ func (s *Settings) readStamps() []stamp {
 	paths := signedPaths(s.Dir)
 	for _, name := range [...]string{
 		FileConfig, FileSecret, FilePolicy, FileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
-		FileTools, FileModels,
+		FileRules, FileModels,
 	} {
 		paths = append(paths, s.Dir+"/"+name)
 	}

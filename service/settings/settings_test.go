@@ -3,9 +3,11 @@ package settings
 import (
 	"errors"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/homefile"
 )
@@ -45,7 +47,7 @@ func TestCurrentIsSharedUntilAFileChanges(t *testing.T) {
 	home.shared.settle = -time.Hour
 	for _, file := range []string{
 		FileConfig, FileSecret, FilePolicy, FileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
-		FileTools, FileModels, fileSigned,
+		FileRules, FileModels, fileSigned,
 	} {
 		before := current()
 		if current() != before {
@@ -88,7 +90,7 @@ func TestAnotherKeyCannotSign(t *testing.T) {
 // FuzzSettings reads any text as each file of the settings.
 func FuzzSettings(f *testing.F) {
 	f.Add([]byte(`{"version":2,"nodes":["http://127.0.0.1:1"],"name":"a"}`))
-	f.Add([]byte("refund: {does: pays, labels: [{label: small, argument: amount, at_most: 100}]}"))
+	f.Add([]byte("rules: [{name: a, deny: {tool: refund}, message: b}]"))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if config, err := parseConfig(data); err == nil && config.Validate() != nil {
 			t.Fatalf("%+v was taken, want an error", config)
@@ -98,10 +100,9 @@ func FuzzSettings(f *testing.F) {
 		teamSetting(data)
 		new(policyCache).decode(data)
 
-		if all, err := ParseDeclarations(data); err == nil {
-			again := Declarations{}
-			if documentIn(string(homefile.Marshal(all)), &again) != nil || len(again) != len(all) {
-				t.Fatalf("%v is signed as %v, want the same", all, again)
+		for _, rule := range newLayerFile(data, nil).inForce(effect.ProjectLayer, nil).Rules {
+			if rule.Decision != effect.Deny || !strings.HasPrefix(rule.Name, "project/") {
+				t.Fatalf("a project has the rule %+v, want only denials in its own name", rule)
 			}
 		}
 	})

@@ -34,7 +34,7 @@ const (
 	SettingReceiver = "receiver"
 	SettingTeam     = "team"
 	SettingRules    = "rules"
-	SettingTools    = "tools"
+	SettingOwnRules = "own rules"
 	SettingModels   = "models"
 	SettingApprover = "approver key"
 	SettingOnPass   = "on_pass"
@@ -57,6 +57,7 @@ type signedSettings struct {
 	Serial   uint64  `json:"serial"`
 	Settings values  `json:"settings"`
 	Rules    *Policy `json:"rules"`
+	Team     *origin `json:"team,omitempty"` // with it, the operators' rules count instead of Rules
 
 	file signedFile // zero before the first signature
 }
@@ -189,7 +190,7 @@ func ForgetSignature(dir string) (err error) {
 	for _, path := range signedPaths(dir) {
 		err = errors.Join(err, durable.RemoveIfExists(path))
 	}
-	return err
+	return errors.Join(err, os.RemoveAll(chainsOutside(dir)))
 }
 
 // describe returns the setting in a file, or "" if there is no such file.
@@ -235,7 +236,7 @@ func (s *Settings) applySignature() {
 	if s.signed == nil {
 		s.signed = s.beforeFirstSignature()
 	}
-	_ = s.applyDocuments(s.signed.Settings) // Sign has checked them
+	s.applyDocuments(s.signed.Settings)
 
 	// While any change of the settings or the rules lacks its signature, the rules are enforced.
 	if len(s.changed()) > 0 {
@@ -250,7 +251,7 @@ func (s *Settings) applySignature() {
 // beforeFirstSignature returns what counts as signed if there is an approver key that has signed nothing.
 func (s *Settings) beforeFirstSignature() *signedSettings {
 	signed := &signedSettings{Settings: maps.Clone(s.found), Rules: DefaultPolicy()}
-	for _, name := range append(withdrawable(), SettingTeam, SettingTools, SettingModels) {
+	for _, name := range append(withdrawable(), SettingTeam, SettingOwnRules, SettingModels) {
 		signed.Settings[name] = ""
 	}
 	if !homefile.Missing(s.Path(dirRegion)) {
@@ -280,8 +281,8 @@ func (s *Settings) valuesInFiles() values {
 		SettingName:     s.Config.Name,
 		SettingPerson:   s.Config.Person,
 		SettingReceiver: s.describe(FileReceiver, ReceiverSetting),
-		SettingTeam:     s.describe(FileTeam, teamSetting),
-		SettingTools:    documentSetting(s.Path(FileTools), ParseDeclarations),
+		SettingTeam:     s.team.setting,
+		SettingOwnRules: s.ownRules.text,
 		SettingModels:   documentSetting(s.Path(FileModels), models.Parse),
 		SettingApprover: s.describe(FileApprover, approverSetting),
 	}
@@ -304,8 +305,9 @@ func (s *Settings) changed() (all []Change) {
 		found := s.found[name]
 		switch {
 		case signed == found || s.isTightened(name):
+		case name == SettingOwnRules: // only some of their changes need a signature; see [Settings.Unsigned]
 		case IsDocument(name):
-			all = append(all, Change{Setting: name, Found: documentChange(name, signed, found)})
+			all = append(all, Change{Setting: name, Found: documentChange(signed, found)})
 		default:
 			all = append(all, Change{Setting: name, Signed: signed, Found: found})
 		}
@@ -320,17 +322,48 @@ func (s *Settings) isTightened(name string) bool {
 	return wentBack && name != SettingReceiver && slices.Contains(withdrawable(), name)
 }
 
-// Unsigned returns the changes that lack the approver's signature. p is the result of [Settings.Policy], or nil to
-// ignore the rules.
-func (s *Settings) Unsigned(p *Policy) []Change {
+// Unsigned returns the changes that are not in force without the approver's signature. policy is the result of
+// [Settings.Policy], or nil to ignore the rules.
+func (s *Settings) Unsigned(policy *Policy) []Change {
 	all := s.changed()
-	if s.signed != nil && p != nil && p.Floor != nil {
-		all = append(all, Change{
-			Setting: SettingRules,
-			Found:   "removed or changed: " + strings.Join(p.lacks(p.Floor), ", "),
-		})
+	if policy == nil {
+		return all
+	}
+
+	add := func(setting string, lost []string) {
+		if len(lost) > 0 {
+			all = append(all, Change{Setting: setting, Found: "removed or changed: " + strings.Join(lost, ", ")})
+		}
+	}
+	add(SettingRules, policy.lost)
+	add(SettingOwnRules, policy.ownRulesLost)
+	return all
+}
+
+// ToSign is [Settings.Unsigned] with the person's new rules. Those are in force, but any program could remove them.
+func (s *Settings) ToSign(policy *Policy) []Change {
+	all := s.Unsigned(policy)
+	if s.ownRulesChanged() && len(policy.ownRulesLost) == 0 {
+		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, and removes no rule"})
 	}
 	return all
+}
+
+// teamFile is what [FileTeam] says, whether it is signed or not.
+type teamFile struct {
+	setting string
+	origin  *origin // nil if the file is missing or damaged
+}
+
+// readTeam reads the file once, so that the approver signs the very origin that the setting shows.
+func (s *Settings) readTeam() (team teamFile) {
+	team.setting = s.describe(FileTeam, func(text []byte) string {
+		if json.Unmarshal(text, &team.origin) != nil {
+			team.origin = nil
+		}
+		return teamSetting(text)
+	})
+	return team
 }
 
 // Accepts reports whether a setting may have a value.
@@ -365,7 +398,13 @@ func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
 
 	// Another process may have signed since this one read the home.
 	was := cmp.Or(h.shared.seen.load(h.Dir), h.signed)
-	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: cmp.Or(rules, was.Rules)}
+	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: was.Rules, Team: was.Team}
+	if rules != nil {
+		next.Rules = cmp.Or(rules.reported, rules)
+	}
+	if slices.Contains(names, SettingTeam) {
+		next.Team = h.team.origin
+	}
 	for _, name := range names {
 		next.Settings[name] = h.found[name]
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calltext"
@@ -29,34 +28,34 @@ const ApprovalClick = client.ApprovalClick
 
 // LogLine is the log's record of a tool call.
 type LogLine struct {
-	ID           string             `json:"id"`
-	At           string             `json:"at,omitempty"`
-	Agent        string             `json:"agent,omitempty"` // agent CLI, such as "claude-code"
-	Version      string             `json:"agent_version,omitempty"`
-	Folder       string             `json:"folder,omitempty"`
-	Project      string             `json:"project,omitempty"`
-	Session      string             `json:"session,omitempty"` // session of the CLI
-	Subagent     string             `json:"subagent,omitempty"`
-	SubagentType string             `json:"subagent_type,omitempty"`
-	Permissions  string             `json:"permission_mode,omitempty"` // permission mode of the CLI
-	Tool         string             `json:"tool,omitempty"`
-	Command      string             `json:"command,omitempty"` // call in one line
-	Input        json.RawMessage    `json:"input,omitempty"`   // without secrets, and with long texts cut
-	Declared     *guard.Declaration `json:"declared,omitempty"`
-	Definition   string             `json:"definition,omitempty"` // digest of the tool's definition
-	Model        *client.Inference  `json:"model,omitempty"`      // only of a model call
-	Why          string             `json:"why,omitempty"`        // why it went to that backend
-	Audit        *client.Audit      `json:"audit,omitempty"`
-	Effects      []effect.Effect    `json:"effects,omitempty"`
-	Main         *effect.Effect     `json:"main,omitempty"` // effect that the rule matched, or the most severe one
-	Decision     effect.Verdict     `json:"decision,omitempty"`
-	Observed     bool               `json:"observed,omitempty"` // the decision was not enforced
-	Rule         string             `json:"rule,omitempty"`
-	Part         string             `json:"part,omitempty"` // part of the call that the rule matched
-	Message      string             `json:"message,omitempty"`
-	Waiting      string             `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
-	Awaits       string             `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
-	Micros       int64              `json:"took_us,omitempty"` // time of the decision
+	ID           string              `json:"id"`
+	At           string              `json:"at,omitempty"`
+	Agent        string              `json:"agent,omitempty"` // agent CLI, such as "claude-code"
+	Version      string              `json:"agent_version,omitempty"`
+	Folder       string              `json:"folder,omitempty"`
+	Project      string              `json:"project,omitempty"`
+	Session      string              `json:"session,omitempty"` // session of the CLI
+	Subagent     string              `json:"subagent,omitempty"`
+	SubagentType string              `json:"subagent_type,omitempty"`
+	Permissions  string              `json:"permission_mode,omitempty"` // permission mode of the CLI
+	Tool         string              `json:"tool,omitempty"`
+	Command      string              `json:"command,omitempty"` // call in one line
+	Input        json.RawMessage     `json:"input,omitempty"`   // without secrets, and with long texts cut
+	Declared     *effect.Declaration `json:"declared,omitempty"`
+	Definition   string              `json:"definition,omitempty"` // digest of the tool's definition
+	Model        *client.Inference   `json:"model,omitempty"`      // only of a model call
+	Why          string              `json:"why,omitempty"`        // why it went to that backend
+	Audit        *client.Audit       `json:"audit,omitempty"`
+	Effects      []effect.Effect     `json:"effects,omitempty"`
+	Main         *effect.Effect      `json:"main,omitempty"` // effect that the rule matched, or the most severe one
+	Decision     effect.Verdict      `json:"decision,omitempty"`
+	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced
+	Rule         string              `json:"rule,omitempty"`
+	Part         string              `json:"part,omitempty"` // part of the call that the rule matched
+	Message      string              `json:"message,omitempty"`
+	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
+	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
+	Micros       int64               `json:"took_us,omitempty"` // time of the decision
 
 	Approval   string           `json:"approval,omitempty"`    // [ApprovalClick], or the call id that was signed
 	Approver   string           `json:"approver,omitempty"`    // agent_id of the signer

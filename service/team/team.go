@@ -25,7 +25,6 @@ import (
 	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -113,17 +112,6 @@ func (t *Team) nodes() ([]peer.AddrInfo, error) {
 		}
 	}
 	return p2p.ParseAddresses("", addresses)
-}
-
-func (t *Team) policy() client.Policy {
-	return client.Policy{
-		PolicyHash:     t.Parsed.Constitution.PolicyHash(),
-		Federation:     t.Parsed.Name,
-		Region:         t.Region,
-		Document:       t.Parsed.Version,
-		DocumentDigest: fmt.Sprintf("%x", t.Parsed.Digest()),
-		Constitution:   t.Parsed.Constitution.Canonical(),
-	}
 }
 
 // CheckSigned returns an error if the user has not signed where the records go.

@@ -14,14 +14,12 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 // tunnel forwards this user's HTTP requests over libp2p to a voter of the region that the user has joined.
 // This machine has no copy of the region's ledger and no vote.
 type tunnel struct {
-	home userdir.Dir
 	team *Team
 }
 
@@ -49,7 +47,7 @@ func (t *Team) OpenTunnel(
 		return nil, nil, err
 	}
 
-	u := &tunnel{home: dir, team: t}
+	u := &tunnel{team: t}
 	proxy = &httputil.ReverseProxy{
 		Transport:    conn,
 		ErrorHandler: u.unanswered,
@@ -82,24 +80,8 @@ func (u *tunnel) whyShutOut(err error) string {
 	}
 }
 
-// hasPolicy reports whether the hooks have a constitution of the region.
-func (u *tunnel) hasPolicy() bool {
-	records, err := settings.Open(string(u.home))
-	if err != nil {
-		return false
-	}
-	p, err := records.Policy()
-	return err == nil && p.Region != ""
-}
-
 // unanswered answers a request if no node of the region did.
-func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
-	if r.Method == http.MethodGet && r.URL.Path == "/v1/policy" && !u.hasPolicy() {
-		// The hooks need a constitution at once. The one from joining must not replace a later one.
-		w.Header().Set("Content-Type", client.MediaJSON)
-		_ = json.NewEncoder(w).Encode(u.team.policy()) // an error means that the client has gone
-		return
-	}
+func (u *tunnel) unanswered(w http.ResponseWriter, _ *http.Request, err error) {
 	p := client.Problem{
 		Type:   "about:blank",
 		Title:  http.StatusText(http.StatusServiceUnavailable),
