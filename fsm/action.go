@@ -73,6 +73,7 @@ type work struct {
 	amounts     []amount       // sorted by argument
 	asking      []*effect.Rule // set by [work.ruleDecision]
 	approval    claimedApproval
+	request     *[32]byte // id of the call, if it asks for an approval or is a memory
 	input       pci.Value
 	task        budget.Task
 	use         budget.Use
@@ -123,7 +124,7 @@ func handlerOf(name string) handler {
 	case action.ApprovalGrant:
 		return handler{(*parsedAction).readGrant, (*Machine).grantApproval}
 	case action.ApprovalEnd:
-		return handler{(*parsedAction).readApprovedCall, (*Machine).endApproval}
+		return handler{(*parsedAction).readEnd, (*Machine).endApproval}
 	case action.MarketIssue, action.MarketReassess, action.MarketBuy, action.MarketRelease, action.MarketPay:
 		return handler{(*parsedAction).readTrade, (*Machine).applyTrade}
 	case action.AgentRegister:
@@ -467,6 +468,7 @@ func (w *work) read(data *pci.Object) {
 	w.cleared = readCleared(data)
 	w.amounts = readAmounts(data)
 	w.approval = readClaimedApproval(data)
+	w.readRequest(data)
 	if data.Has("observation") {
 		w.observation = data.Float("observation")
 		w.observed = true

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
@@ -19,13 +20,14 @@ const (
 	// ApprovalMillisMax is the longest duration of an approval, by the leader's clock: 30 days.
 	ApprovalMillisMax = 30 * 24 * 3_600_000
 	// ApprovalsMax is the number of approvals that the state has for one agent. Another one replaces the oldest that is
-	// spent or has expired, or else the oldest. Standing approvals in force do not count, and are never replaced.
+	// spent or has expired, or else the oldest. Standing approvals in force and those of open requests have limits of
+	// their own, and are never replaced.
 	ApprovalsMax = 32
 	// StandingApprovalsMax is the number of standing approvals that can be in force for one agent.
 	StandingApprovalsMax = 64
 )
 
-// approvalGrant is payload.data of approval.grant. That of approval.end has only the agent and the call.
+// approvalGrant is payload.data of approval.grant. That of approval.end has only the agent, the call and the request.
 type approvalGrant struct {
 	agent    string
 	rule     string // name of the rule, for a standing approval
@@ -47,17 +49,33 @@ type approval struct {
 	ApproverKey [32]byte // of the signer, because an id can be registered again with another key
 	Granted     int64    // index of the entry that granted it
 	Spent       int64    // index of the entry that used it up or ended it; 0 if none did
+	Request     int64    // index of the entry that asked for it; 0 if none did
+	Rules       []string // names of the rules that asked, or of the rule of a standing approval
 }
 
-// approvals has the approvals of one agent, oldest first. They are deleted when the agent is revoked.
+// approvals has the approvals of one agent and its replicas, oldest first.
 type approvals struct {
 	_    struct{} `cbor:",toarray"`
 	List []approval
 }
 
+// find returns the approval of a call, or nil.
+func (as *approvals) find(call [32]byte) *approval {
+	if i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == call }); i >= 0 {
+		return &as.List[i]
+	}
+	return nil
+}
+
 func (a *parsedAction) readApprovedCall(o *pci.Object) {
 	a.grant.agent = agentID(o)
 	a.grant.approval.Call = readCallID(o, "call", o.Text("call", 64))
+	a.grant.approval.Request = o.OptionalInt("request", 0)
+}
+
+func (a *parsedAction) readEnd(o *pci.Object) {
+	a.readApprovedCall(o)
+	freeText(o, "reason")
 }
 
 func (a *parsedAction) readGrant(o *pci.Object) {
@@ -91,42 +109,63 @@ func (p *approval) standing() bool { return p.UntilMillis == 0 }
 
 func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
 
-// covers reports whether an approval is for some work, about which these rules ask.
-func (p *approval) covers(w *work, asking []*effect.Rule) bool {
-	if !p.standing() {
-		return p.Effects == digestOfEffects(w.effects)
-	}
-
-	// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved it.
-	return len(asking) == 1 && constitution.RuleDigest(asking[0]) == p.Effects
-}
-
-// checkApprover checks that the sender may decide about the agent's calls.
-func (m *Machine) checkApprover(eval *evaluation) error {
-	var agent Agent
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, eval.act.grant.agent), &agent)
-	if err != nil {
-		return err
-	}
-	if !found {
-		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
-	}
-	return eval.sender.checkApproverOf(&agent)
-}
-
-// checkApproverOf denies a sender that may not decide about an agent's calls. Operators may decide about every call,
-// and approvers about those of the same owner.
-func (s *sender) checkApproverOf(agent *Agent) error {
+// covers reports whether an approval is for an action. asked is the request of the call that the action names.
+func (p *approval) covers(act *parsedAction, asked *callState) bool {
+	w := &act.work
+	isMemory := act.name == action.MemoryStore
 	switch {
-	case agent.RevokedMillis != 0:
+	case p.standing():
+		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
+		// it. It covers no memory, because nobody has read its text.
+		return !isMemory && len(w.asking) == 1 && constitution.RuleDigest(w.asking[0]) == p.Effects
+	case p.Effects != digestOfEffects(w.effects):
+		return false
+	case p.Request != 0:
+		return p.Request == asked.Entry && asked.Terms == act.terms()
+	}
+
+	// Without a request, only the effects are bound, and no time has run. The id of a memory binds all of it.
+	needsRequest := slices.ContainsFunc(w.asking, func(r *effect.Rule) bool {
+		return r.By != "" || r.WithinMillis != 0
+	})
+	return isMemory || !needsRequest
+}
+
+// demands are the values of [effect.Rule.By] that the approver of a call must satisfy, sorted.
+type demands []string
+
+func (d demands) needTeam() bool {
+	return slices.ContainsFunc(d, func(by string) bool { return by != effect.ByOwner })
+}
+
+// checkApproverOf denies a sender that may not approve a call of an agent. Without demands, operators may, and
+// approvers of the same owner.
+func (s *sender) checkApproverOf(agent *Agent, by demands) error {
+	switch {
+	case agent.RevokedMillis != 0 && !agent.isReplica():
 		return refuse(pci.RejectInvariantFailed, reasonAgentRevoked)
+	case s.operator && len(by) > 0:
+		return refuse(pci.RejectRoleViolation, reasonApproverDiffers)
 	case s.operator:
+		return nil
 	case !s.agent.Approver:
 		return refuse(pci.RejectRoleViolation, reasonNoApprover)
-	case s.agent.ID == agent.ID:
+	case s.agent.SharesCallsWith(agent):
 		return refuse(pci.RejectRoleViolation, reasonApprovesItself)
-	case s.agent.Owner != agent.Owner:
+	case len(by) == 0 && s.agent.Owner != agent.Owner:
 		return refuse(pci.RejectRoleViolation, reasonApprovesOther)
+	}
+
+	sameOwner := s.agent.Owner == agent.Owner
+	for _, demand := range by {
+		satisfied := sameOwner
+		if team, isTeam := strings.CutPrefix(demand, effect.TeamPrefix); isTeam {
+			// A team is asked so that a second person looks at the call.
+			satisfied = !sameOwner && slices.Contains(s.agent.Teams, team)
+		}
+		if !satisfied {
+			return refuse(pci.RejectRoleViolation, reasonApproverDiffers)
+		}
 	}
 	return nil
 }
@@ -150,46 +189,56 @@ func (v *View) approvalReader() approvalReader {
 	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: v.doc.rules}
 }
 
-// authorized reports whether the key that signed an approval could grant it now. If not, the approval is void.
-func (r approvalReader) authorized(p *approval, agentID string) (bool, error) {
-	if p.Approver == outcome.OperatorID(p.ApproverKey) {
-		return r.region.IsOperator(p.ApproverKey), nil
+// authorized reports whether the key that signed an approval could grant it now, if the rules with these names ask.
+// An approval is void if that fails for its own rules.
+func (r approvalReader) authorized(p *approval, agent *Agent, rules []string) (bool, error) {
+	signer := sender{operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
+	active := signer.operator && r.region.IsOperator(p.ApproverKey)
+	if !signer.operator {
+		if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, p.Approver), &signer.agent); err != nil {
+			return false, err
+		}
+
+		// An approval ends with a revoked or orphaned approver. It has an end of its own, so no clock matters here.
+		active = signer.agent.PublicKey == p.ApproverKey && signer.agent.ActiveAt(endedMillis)
 	}
 
-	var signer sender
-	if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, p.Approver), &signer.agent); err != nil {
-		return false, err
-	}
+	by := r.demandsOf(rules)
+	lastsTooLong := by.needTeam() && !p.Once
+	return active && !lastsTooLong && signer.checkApproverOf(agent, by) == nil, nil
+}
 
-	// An approval ends with a revoked or orphaned approver. It has an end of its own, so no clock matters here.
-	if signer.agent.PublicKey != p.ApproverKey || !signer.agent.ActiveAt(endedMillis) {
-		return false, nil
+// demandsOf returns what the rules in force with these names demand of an approver.
+func (r approvalReader) demandsOf(names []string) (by demands) {
+	for i := range r.rules {
+		rule := &r.rules[i]
+		if rule.By != "" && !rule.Trial && slices.Contains(names, rule.Name) {
+			by = append(by, rule.By)
+		}
 	}
-
-	var agent Agent
-	if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, agentID), &agent); err != nil {
-		return false, err
-	}
-	return signer.checkApproverOf(&agent) == nil, nil
+	slices.Sort(by)
+	return slices.Compact(by)
 }
 
 // all returns the approvals that the state has for an agent.
-func (r approvalReader) all(agentID string) (*approvals, error) {
+func (r approvalReader) all(agent *Agent) (*approvals, error) {
 	stored := &approvals{}
-	_, err := load(r.enc, r.state, stateKeyOf(stateApproval, agentID), stored)
+	_, err := load(r.enc, r.state, approvalsKey(agent), stored)
 	return stored, err
 }
 
+func approvalsKey(agent *Agent) []byte { return stateKeyOf(stateApproval, agent.account()) }
+
 // withoutVoid returns the approvals of an agent whose signers could still grant them.
-func (r approvalReader) withoutVoid(agentID string) (*approvals, error) {
-	stored, err := r.all(agentID)
+func (r approvalReader) withoutVoid(agent *Agent) (*approvals, error) {
+	stored, err := r.all(agent)
 	if err != nil {
 		return nil, err
 	}
 
 	kept := &approvals{}
 	for _, p := range stored.List {
-		authorized, err := r.authorized(&p, agentID)
+		authorized, err := r.authorized(&p, agent, p.Rules)
 		if err != nil {
 			return nil, err
 		}
@@ -200,68 +249,173 @@ func (r approvalReader) withoutVoid(agentID string) (*approvals, error) {
 	return kept, nil
 }
 
+// decidedCall returns the agent and the call that approval.grant or approval.end names.
+func (m *Machine) decidedCall(eval *evaluation) (*Agent, *callState, error) {
+	var agent Agent
+	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, eval.act.grant.agent), &agent)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !found {
+		return nil, nil, refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+	}
+
+	asked, err := m.approvalReader().callState(&agent, eval.act.grant.approval.Call, eval.at)
+	return &agent, &asked, err
+}
+
 // grantApproval records a person's approval.
 func (m *Machine) grantApproval(eval *evaluation) error {
-	if err := m.checkApprover(eval); err != nil {
+	agent, asked, err := m.decidedCall(eval)
+	if err != nil {
 		return err
 	}
-	request := &eval.act.grant
-	granted := request.approval
-	if request.rule != "" {
+	if err := asked.checkNotDenied(pci.RejectInvariantFailed); err != nil {
+		return err
+	}
+	granted, err := m.newApproval(eval, asked)
+	if err != nil {
+		return err
+	}
+
+	// Void approvals go, so that those of a stolen key do not keep the list full.
+	stored, err := m.approvalReader().withoutVoid(agent)
+	if err != nil || granted.repeats(stored.find(granted.Call)) {
+		return err
+	}
+	if err := m.checkGrant(&eval.sender, granted, agent, asked); err != nil {
+		return err
+	}
+
+	if asked.state != requestGone {
+		granted.Request = asked.Entry
+		asked.ApprovedMillis = granted.UntilMillis
+		if err := save(m.enc, m.scratch, requestKey(agent, asked.Call), &asked.request); err != nil {
+			return err
+		}
+	}
+
+	stored.add(*granted, eval.at)
+	if stored.standing() > StandingApprovalsMax {
+		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
+	}
+	return save(m.enc, m.scratch, approvalsKey(agent), stored)
+}
+
+// newApproval returns the record that approval.grant would add.
+func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, error) {
+	granted := eval.act.grant.approval
+	granted.Rules = asked.Rules
+	if name := eval.act.grant.rule; name != "" {
 		// A standing approval names a rule, and does not expire.
 		rules := m.policy.rules
-		i := slices.IndexFunc(
-			rules, func(r effect.Rule) bool { return r.Name == request.rule && r.Decision == effect.Ask })
+		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
 		if i < 0 {
-			return refuse(pci.RejectInvariantFailed, reasonApprovalRule)
+			return nil, refuse(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
 		granted.Effects = constitution.RuleDigest(&rules[i])
+		granted.Rules = []string{name}
 	} else if granted.UntilMillis <= eval.at.clock || granted.UntilMillis > eval.at.clock+ApprovalMillisMax {
-		return refuse(pci.RejectInvariantFailed, reasonApprovalUntil)
+		return nil, refuse(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}
 
 	granted.AheadMillis = eval.at.log - eval.at.clock
 	granted.Approver = eval.env.Sender.AgentID
 	granted.Granted = m.log.Size()
 	granted.ApproverKey = eval.env.Sender.PublicKey
+	return &granted, nil
+}
 
-	// Void approvals go, so that those of a stolen key do not keep the list full.
-	stored, err := m.approvalReader().withoutVoid(request.agent)
+// repeats reports whether a client has signed an approval again, because it got no answer. The old one then stays, so
+// that one that is spent cannot be used again. old may be nil.
+func (p *approval) repeats(old *approval) bool {
+	if old == nil || old.ApproverKey != p.ApproverKey {
+		return false
+	}
+
+	sameTerms := old.Effects == p.Effects && old.UntilMillis == p.UntilMillis && old.Once == p.Once
+	sameRequest := p.Request == 0 || p.Request == old.Request
+
+	// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
+	renews := old.standing() && old.Spent != 0
+	return sameTerms && sameRequest && !renews
+}
+
+// checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
+func (m *Machine) checkGrant(signer *sender, granted *approval, agent *Agent, asked *callState) error {
+	if granted.Request != 0 && granted.Request != asked.Entry {
+		return refuse(pci.RejectInvariantFailed, reasonRequestUnknown)
+	}
+
+	by := m.approvalReader().demandsOf(granted.Rules)
+	if err := signer.checkApproverOf(agent, by); err != nil {
+		return err
+	}
+
+	// The agent can replace its request while a person reads it. Only the entry says which amounts that person saw.
+	lacksEntry := granted.Request == 0 && len(by) > 0 && !asked.Memory
+	switch {
+	case by.needTeam() && !granted.Once:
+		return refuse(pci.RejectInvariantFailed, reasonApprovalNotOnce)
+	case asked.state == requestGone:
+		return nil
+	case lacksEntry || granted.Effects != asked.Effects:
+		return refuse(pci.RejectInvariantFailed, reasonRequestDiffers)
+	}
+	return nil
+}
+
+// endApproval applies approval.end. It ends the approval of a call, if it has one. If the call's request is open, a
+// person rejects it. The agent itself only withdraws it, and gains nothing by that.
+func (m *Machine) endApproval(eval *evaluation) error {
+	agent, asked, err := m.decidedCall(eval)
 	if err != nil {
 		return err
 	}
-	if changed := stored.add(granted, eval.at); !changed {
-		return nil
-	}
-	if stored.standing() > StandingApprovalsMax {
-		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
-	}
-	return save(m.enc, m.scratch, stateKeyOf(stateApproval, request.agent), stored)
-}
 
-// endApproval ends the approval of a call, if it has one. The agent itself may do that, because it gains nothing by it.
-// The approval stays in the list, so that a repetition of its grant does not renew it.
-func (m *Machine) endApproval(eval *evaluation) error {
-	request := &eval.act.grant
-	if !eval.sender.isAgent() || eval.sender.agent.ID != request.agent {
-		if err := m.checkApprover(eval); err != nil {
+	// A person must learn that a rejection came too late.
+	named := &eval.act.grant.approval
+	if named.Request != 0 && named.Request != asked.Entry {
+		return refuse(pci.RejectInvariantFailed, reasonRequestUnknown)
+	}
+
+	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
+	from := &eval.sender
+	withdraws := from.isAgent() && from.agent.ID == agent.ID
+	if !withdraws && from.checkApproverOf(agent, nil) != nil {
+		if err := from.checkApproverOf(agent, m.approvalReader().demandsOf(asked.Rules)); err != nil {
 			return err
 		}
 	}
 
-	key := stateKeyOf(stateApproval, request.agent)
-	var stored approvals
-	if _, err := load(m.enc, m.scratch, key, &stored); err != nil {
+	if err := m.closeApproval(agent, named.Call); err != nil || !isOpenRequest(asked.state) {
 		return err
 	}
-
-	i := slices.IndexFunc(stored.List, func(o approval) bool { return o.Call == request.approval.Call && o.Spent == 0 })
-	if i < 0 {
+	if withdraws {
+		m.scratch.Delete(requestKey(agent, asked.Call))
 		return nil
 	}
 
-	stored.List[i].Spent = m.log.Size()
-	return save(m.enc, m.scratch, key, &stored)
+	asked.Rejected = m.log.Size()
+	asked.DeadlineMillis = eval.at.log
+	asked.ApprovedMillis = 0
+	return save(m.enc, m.scratch, requestKey(agent, asked.Call), &asked.request)
+}
+
+// closeApproval marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
+// grant does not renew it.
+func (m *Machine) closeApproval(agent *Agent, call [32]byte) error {
+	stored, err := m.approvalReader().all(agent)
+	if err != nil {
+		return err
+	}
+
+	granted := stored.find(call)
+	if granted == nil || granted.Spent != 0 {
+		return nil
+	}
+	granted.Spent = m.log.Size()
+	return save(m.enc, m.scratch, approvalsKey(agent), stored)
 }
 
 // standing returns the number of standing approvals in force.
@@ -274,52 +428,36 @@ func (as *approvals) standing() (n int) {
 	return n
 }
 
-// add adds an approval, and reports whether it changed the list. If the list has the same approval already, a client
-// has signed it again because it got no answer. The old one stays, so that one that is spent cannot be used again.
-// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
-func (as *approvals) add(p approval, at moment) bool {
-	i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == p.Call })
-	if i >= 0 {
-		old := &as.List[i]
-		sameTerms := old.Effects == p.Effects && old.UntilMillis == p.UntilMillis && old.Once == p.Once
-		renews := old.standing() && old.Spent != 0
-		if sameTerms && old.ApproverKey == p.ApproverKey && !renews {
-			return false
-		}
-	} else if len(as.List)-as.standing() >= ApprovalsMax {
-		// The list is full. Drop the oldest approval that is of no use, or else the oldest that is not standing.
-		i = slices.IndexFunc(as.List, func(o approval) bool { return o.Spent != 0 || o.ended(at) })
-		if i < 0 {
-			i = slices.IndexFunc(as.List, func(o approval) bool { return !o.standing() })
+// add adds an approval in place of an earlier one of its call, and keeps the list within [ApprovalsMax].
+func (as *approvals) add(p approval, at moment) {
+	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == p.Call })
+
+	useless := func(o approval) bool { return o.Spent != 0 || o.ended(at) }
+	replaceable := func(o approval) bool { return useless(o) || (!o.standing() && o.Request == 0) }
+	count := 0
+	for _, o := range as.List {
+		if replaceable(o) {
+			count++
 		}
 	}
 
-	if i >= 0 {
+	for ; count >= ApprovalsMax; count-- {
+		i := slices.IndexFunc(as.List, useless)
+		if i < 0 {
+			i = slices.IndexFunc(as.List, replaceable)
+		}
 		as.List = slices.Delete(as.List, i, i+1)
 	}
-
 	as.List = append(as.List, p)
-	return true
 }
 
 // spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It denies the proof
 // if the approval cannot be used.
 func (m *Machine) spendApproval(eval *evaluation) error {
-	agentID := eval.sender.agent.ID
-	reader := m.approvalReader()
-	stored, err := reader.all(agentID)
+	agent := &eval.sender.agent
+	used, err := m.approvalReader().usableFor(agent, eval.act, eval.at)
 	if err != nil {
 		return err
-	}
-	used, err := reader.usable(stored, agentID, &eval.act.work, eval.at)
-	if err != nil {
-		return err
-	}
-
-	// A standing approval does not cover a memory, because nobody has read its text.
-	isMemory := eval.act.name == action.MemoryStore
-	if isMemory && used.standing() {
-		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 
 	kind := outcome.ApprovalSigned
@@ -328,29 +466,34 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 	}
 	eval.out.Ruling = eval.act.work.approved(eval.out.Ruling, kind, used.Approver)
 
-	if !used.Once && !isMemory {
+	if !used.Once && eval.act.name != action.MemoryStore {
 		return nil
 	}
-	used.Spent = m.log.Size()
-	return save(m.enc, m.scratch, stateKeyOf(stateApproval, agentID), stored)
+	m.scratch.Delete(requestKey(agent, used.Call))
+	return m.closeApproval(agent, used.Call)
 }
 
-// ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
-// operator cannot prolong an approval by setting the clock back.
-func (p *approval) ended(at moment) bool {
-	return !p.standing() && (p.UntilMillis <= at.clock || p.UntilMillis+p.AheadMillis <= at.log)
-}
+// usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
+func (r approvalReader) usableFor(agent *Agent, act *parsedAction, at moment) (*approval, error) {
+	asked, err := r.callState(agent, act.work.approval.call, at)
+	if err != nil {
+		return nil, err
+	}
+	if err := asked.checkNotDenied(pci.RejectFateViolation); err != nil {
+		return nil, err
+	}
 
-// usable finds the approval that some work names among those of its agent. The error is a [*pci.Reject] if the work
-// cannot use it.
-func (r approvalReader) usable(stored *approvals, agentID string, w *work, at moment) (*approval, error) {
-	i := slices.IndexFunc(stored.List, func(o approval) bool { return o.Call == w.approval.call })
-	if i < 0 {
+	stored, err := r.all(agent)
+	if err != nil {
+		return nil, err
+	}
+	p := stored.find(act.work.approval.call)
+	if p == nil {
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalUnknown)
 	}
 
-	p := &stored.List[i]
-	authorized, err := r.authorized(p, agentID)
+	// More rules may ask now than when the person signed, for example because a limit has been reached since.
+	authorized, err := r.authorized(p, agent, append(act.work.askingNames(), p.Rules...))
 	switch {
 	case err != nil:
 		return nil, err
@@ -358,10 +501,16 @@ func (r approvalReader) usable(stored *approvals, agentID string, w *work, at mo
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalSpent)
 	case p.ended(at) || !authorized:
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalExpired)
-	case !p.covers(w, w.asking):
+	case !p.covers(act, &asked):
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return p, nil
+}
+
+// ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
+// operator cannot prolong an approval by setting the clock back.
+func (p *approval) ended(at moment) bool {
+	return !p.standing() && (p.UntilMillis <= at.clock || p.UntilMillis+p.AheadMillis <= at.log)
 }
 
 // Approval is a person's approval of one call of an agent.
@@ -380,21 +529,20 @@ type Approval struct {
 // Approvals lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
 // It leaves out those whose signer could no longer grant them.
 func (v *View) Approvals(agentID string) ([]Approval, error) {
-	if v.doc == nil {
-		return nil, nil
+	var agent Agent
+	found, err := load(v.enc, v.snap, stateKeyOf(stateAgent, agentID), &agent)
+	if err != nil || !found {
+		return nil, err
 	}
 
-	stored, err := v.approvalReader().withoutVoid(agentID)
+	stored, err := v.approvalReader().withoutVoid(&agent)
 	if err != nil {
 		return nil, err
 	}
 	list := make([]Approval, 0, len(stored.List))
 	for i := range stored.List {
 		p := &stored.List[i]
-		e, err := v.Entry(p.Granted)
-		if err == nil && e.Envelope == nil {
-			err = fmt.Errorf("%w: entry %d holds no proof", ErrDiverged, p.Granted)
-		}
+		e, err := v.proofEntry(p.Granted)
 		if err != nil {
 			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
 		}

@@ -35,6 +35,7 @@ func (a *parsedAction) readMemory(o *pci.Object) {
 	a.work.cleared = readCleared(o)
 	a.work.approval = readClaimedApproval(o)
 	a.work.approval.click = false // a click approves no memory
+	a.work.request = new(readCallID(o, "text", a.memory.Call()))
 }
 
 // StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
@@ -152,7 +153,7 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 	switch {
 	case !w.approval.given:
 		return nil
-	case hexOf(w.approval.call[:]) != eval.act.memory.Call():
+	case w.approval.call != *w.request:
 		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return m.spendApproval(eval)

@@ -242,8 +242,12 @@ func (m *Machine) revokeAgent(id string, logTime int64) error {
 	m.agents.registry++
 	a.RevokedMillis = logTime
 
-	// The id can be registered again, but the approvals were for the holder of this key.
-	m.scratch.Delete(stateKeyOf(stateApproval, id))
+	// The calls of a replica go on in the others, and end with their invitation.
+	if !a.isReplica() {
+		if err := m.forgetCalls(a.account()); err != nil {
+			return err
+		}
+	}
 	return save(m.enc, m.scratch, key, &a)
 }
 

@@ -32,6 +32,12 @@ func (a *Agent) Who() effect.Who {
 // and an id of its own, so otherwise a restart would bring a new limit.
 func (a *Agent) account() string { return a.Payer() + "\x00" + cmp.Or(a.Name, a.ID) }
 
+// SharesCallsWith reports whether other is the agent itself or one of its replicas.
+func (a *Agent) SharesCallsWith(other *Agent) bool { return a.account() == other.account() }
+
+// isReplica reports whether the agent's invitation can admit others under the same name.
+func (a *Agent) isReplica() bool { return a.Name != "" && a.Name != a.ID }
+
 // MayUseScope reports whether the agent may store and recall memories in a scope. That of a team needs membership.
 func (a *Agent) MayUseScope(scope string) bool {
 	team, isTeam := strings.CutPrefix(scope, memory.TeamPrefix)
@@ -102,7 +108,9 @@ func (m *Machine) setTeamsOfGrant(g *grant.Grant, teams []string) error {
 	if g.Kind != grant.KindInvitation {
 		return nil
 	}
-	return m.eachOpenGrant(openUnder(g.Key), func(holder *grant.Grant) error { return m.setTeamsOfGrant(holder, teams) })
+	return m.eachOpenGrant(openUnder(g.Key), func(holder *grant.Grant) error {
+		return m.setTeamsOfGrant(holder, teams)
+	})
 }
 
 // checkNameFree denies an agent that would register itself under the name of an invitation. Rules would take it for

@@ -70,7 +70,8 @@ func (a *parsedAction) needsRules() (needed bool, reason string) {
 		return false, ""
 	default:
 		// If the step were accepted, it would look as if the rules had passed its call or checked its approval.
-		if len(w.effects) > 0 || w.approval.given || w.tool != "" || len(w.amounts) > 0 {
+		describesCall := len(w.effects) > 0 || w.tool != "" || len(w.amounts) > 0
+		if describesCall || w.approval.given || w.request != nil {
 			return false, reasonEffectsState
 		}
 		return false, ""
@@ -122,6 +123,11 @@ func (a *parsedAction) usesApproval() bool {
 	return a.step.To == session.Computing && a.work.approval.given
 }
 
+// onlyAsks reports whether a transition asks for an approval, and so must not run even if no rule of the region asks.
+func (a *parsedAction) onlyAsks() bool {
+	return a.step.To == session.Computing && a.work.request != nil
+}
+
 // approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
 func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome.RuleDecision {
 	if r == nil {
@@ -151,8 +157,8 @@ func JudgeStep(
 	con *constitution.Constitution, who *effect.Who, data pci.Value, snr float64, approved bool,
 ) (StepDecision, error) {
 	o := pci.ReadObject(data)
-	a := parsedAction{name: action.SessionTransition}
-	a.readStep(o)
+	act := parsedAction{name: action.SessionTransition}
+	act.readStep(o)
 	if err := o.Done(); err != nil {
 		return StepDecision{}, err
 	}
@@ -162,19 +168,22 @@ func JudgeStep(
 		return StepDecision{}, err
 	}
 
-	needed, reason := a.needsRules()
+	needed, reason := act.needsRules()
 	decision := StepDecision{Reason: reason}
 	if needed {
-		ruled := a.work.decide(con.Rules, who, func(rule *effect.Rule) bool {
-			asked, valid := a.work.amountFor(&rule.Above)
+		ruled := act.work.decide(con.Rules, who, func(rule *effect.Rule) bool {
+			asked, valid := act.work.amountFor(&rule.Above)
 			return valid && asked <= rule.Above.Most
 		})
-		decision.RuleDecision, decision.Reason = a.work.ruleDecision(con.Rules, &ruled)
+		decision.RuleDecision, decision.Reason = act.work.ruleDecision(con.Rules, &ruled)
 	}
 
-	if decision.Reason == "" && a.usesApproval() {
+	if decision.Reason == "" && act.onlyAsks() {
+		decision.Reason = reasonApprovalNeeded
+	}
+	if decision.Reason == "" && act.usesApproval() {
 		if approved {
-			decision.RuleDecision = a.work.approved(decision.RuleDecision, outcome.ApprovalSigned, "")
+			decision.RuleDecision = act.work.approved(decision.RuleDecision, outcome.ApprovalSigned, "")
 		} else {
 			decision.Reason = reasonApprovalNeeded
 		}
@@ -185,7 +194,7 @@ func JudgeStep(
 		decision.Message = explainRules(decision.RuleDecision, decision.Reason, message)
 	}
 
-	operation := a.work.scored(snr)
+	operation := act.work.scored(snr)
 	decision.Scores = scores.Judge(&operation)
 	return decision, nil
 }
@@ -227,6 +236,9 @@ func (m *Machine) applyRules(eval *evaluation) error {
 	}
 
 	eval.out.Ruling = ruling
+	if reason == reasonApprovalNeeded || (reason == "" && eval.act.onlyAsks()) {
+		return m.askPerson(eval)
+	}
 	if reason != "" {
 		return refuse(pci.RejectFateViolation, reason)
 	}
@@ -256,6 +268,7 @@ func (m *Machine) judgeRules(eval *evaluation) error {
 func fromRules(reason string) bool {
 	switch reason {
 	case reasonFateRule, reasonEffects, reasonEffectsState,
+		outcome.ReasonRequestRejected, outcome.ReasonRequestExpired, outcome.ReasonRequestsFull,
 		reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
 		return true
 	}

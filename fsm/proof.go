@@ -28,6 +28,7 @@ type evaluation struct {
 	parent  int64                // index of the entry that made the tip which the proof names
 	ntu     *ntu.State           // of the session after a transition
 	change  *change              // what the proof changes in a session; nil if nothing
+	asks    *requestChange       // set if the proof makes a request
 	conduct *conduct             // of the agent; nil for other senders
 	quota   quota                // of the agent, before this proof
 	limited *outcome.AgentStatus // of the agent, if its breaker or its quota denied the proof
@@ -173,7 +174,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		m.reportVoters(eval.act, res)
 	}
 
-	if err := m.countSerial(eval); err != nil {
+	if err := errors.Join(m.noteRequest(eval), m.countSerial(eval)); err != nil {
 		return false, err
 	}
 	return false, m.recordConduct(eval)

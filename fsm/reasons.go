@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
@@ -83,7 +84,7 @@ const (
 	ReasonAnchorNotNewer     = "anchor-not-newer"
 	ReasonAnchorNotExtending = "anchor-not-extending"
 
-	reasonApprovalNeeded  = "approval-needed"
+	reasonApprovalNeeded  = outcome.ReasonApprovalNeeded
 	reasonApprovalUnknown = "approval-unknown"
 	reasonApprovalExpired = "approval-expired"
 	reasonApprovalSpent   = "approval-spent"
@@ -94,6 +95,10 @@ const (
 	reasonNoApprover      = "no-approver"
 	reasonApprovesItself  = "approves-itself"
 	reasonApprovesOther   = "approves-another-owner"
+	reasonApproverDiffers = "approver-not-demanded"
+	reasonApprovalNotOnce = "approval-not-once"
+	reasonRequestUnknown  = "request-unknown"
+	reasonRequestDiffers  = "request-differs"
 )
 
 // sentences explains each reason and says what to do.
@@ -128,15 +133,31 @@ var sentences = map[string]string{
 	reasonEffects: "A step into computing must say in data.effects what it does, unless its operation_type is read; " +
 		"an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
 	reasonEffectsState: "The rules judge only steps into computing, " +
-		"so this step must have no effects, tool, amounts or signed approval. Leave them out, or go to computing.",
-	reasonApprovalNeeded: "An operator, or an approver of the agent's owner, " +
-		"can approve the call with approval.grant; then repeat the call with its id in data.approval.",
+		"so this step must have no effects, tool, amounts, request or signed approval. " +
+		"Leave them out, or go to computing.",
+	reasonApprovalNeeded: "With data.request, the call reaches its approvers. When one has signed approval.grant, " +
+		"repeat the call with its id in data.approval instead.",
+	outcome.ReasonRequestRejected: "A person has rejected this call, and that is final for a day; do something else.",
+	outcome.ReasonRequestExpired: "Nobody decided about this call in time, so it is denied; " +
+		"it can ask again a day later.",
+	outcome.ReasonRequestsFull: fmt.Sprintf("The agent has %d calls that wait or are approved, or %d with those that "+
+		"were denied within a day; decide about some with `bizra approve`, or try again later.",
+		OpenRequestsMax, RequestsMax),
+	reasonRequestUnknown: "The request in data.request no longer waits: its call has run, was withdrawn or has " +
+		"changed. `bizra approve` lists those that do.",
+	reasonRequestDiffers: "This call has a request. Its approval must have the same effects, " +
+		"and the request's entry in data.request; `bizra approve` does that.",
+	reasonApproverDiffers: "A rule says who approves this call. `by: owner` needs an approver of the agent's owner. " +
+		"`by: team:NAME` needs an approver in that team, with another owner than the agent. " +
+		"An operator's key is neither; `bizra agent teams` sets the teams of an approver.",
+	reasonApprovalNotOnce: "A team approves each call by itself, for one use; leave out --for and --always.",
 	reasonApprovalUnknown: "The state holds no approval of the call named in data.approval; have the call approved.",
-	reasonApprovalExpired: "The approval named in data.approval has ended; have the call approved again.",
+	reasonApprovalExpired: "The approval named in data.approval has ended, or its signer may not approve this call now; " +
+		"have the call approved again.",
 	reasonApprovalSpent: "The approval named in data.approval has been used up, or somebody ended it; " +
 		"have the call approved again.",
-	reasonApprovalDiffers: "The approval named in data.approval is for a call with other effects; " +
-		"have this call approved.",
+	reasonApprovalDiffers: "The approval named in data.approval is for a call with other effects, another tool or other " +
+		"amounts, or a rule needs a request for it; have this call approved.",
 	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
 	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
 		"A rule that denies has no exceptions.",
@@ -144,8 +165,9 @@ var sentences = map[string]string{
 	reasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
 		"true, can approve a call.",
 	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
-	reasonApprovesOther:  "An approver can approve only calls of agents that have the same owner.",
-	reasonMemoryUnknown:  "No memory with this id exists in this region; search for it, and give its whole id.",
+	reasonApprovesOther: "An approver can approve only calls of agents that have the same owner, " +
+		"unless a rule asks its team.",
+	reasonMemoryUnknown: "No memory with this id exists in this region; search for it, and give its whole id.",
 	reasonMemoryExists: "The agent has already stored a memory with this text and salt. " +
 		"To store the text again, take a new salt.",
 	reasonMemoryExpired: "data.until has passed; give a later time in Unix milliseconds, or leave it out.",

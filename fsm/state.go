@@ -41,7 +41,7 @@ const (
 	stateHead     = "head"
 	stateAgent    = "agent/"    // ‖ agent_id
 	stateKey      = "key/"      // ‖ public key of an agent: its agent_id
-	stateApproval = "approval/" // ‖ agent_id: approvals of the agent's calls
+	stateApproval = "approval/" // ‖ account: approvals of its calls; see [Agent.account]
 	stateConduct  = "conduct/"  // ‖ agent_id
 	stateLimited  = "limited/"  // ‖ agent_id: state of the agent's breaker, unless it is clear
 	stateLimit    = "limit/"    // ‖ public key
@@ -56,6 +56,9 @@ const (
 
 	stateRegionRules = "region-rules"
 	stateCounted     = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
+
+	stateRequest       = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ id of a call, both in hexadecimal
+	stateNewestRequest = "newest-request" // index of the last entry that made one
 
 	stateGrant      = "access/grant/" // ‖ public key, or hash of a token
 	stateGrantName  = "access/name/"  // ‖ name: key of the newest grant with it
@@ -117,7 +120,7 @@ type Agent struct {
 	Owner            string
 	RegisteredMillis int64     // log time
 	RevokedMillis    int64     // log time; 0 unless revoked
-	Approver         bool      // may approve calls of other agents of the same owner
+	Approver         bool      // may approve calls of other agents of the same owner, and for its teams
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
 	Name             string    // that it shares with its replicas: that of an invitation for agents, or ""

@@ -183,6 +183,12 @@ func (m *Machine) revokeGrant(g *grant.Grant) error {
 	if err := m.putGrant(g); err != nil {
 		return err
 	}
+	if g.Kind == grant.KindInvitation && g.Role == grant.Agent {
+		replica := Agent{Owner: g.Owner, Name: g.Name}
+		if err := m.forgetCalls(replica.account()); err != nil {
+			return err
+		}
+	}
 	return m.eachOpenGrant(openUnder(g.Key), m.revokeGrant)
 }
 

@@ -19,6 +19,7 @@ type RuleDecision struct {
 	Above    *Excess        `json:"above,omitempty"`    // set if the rule applies because of its limit
 	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
+	Expires  Time           `json:"expires,omitempty"`  // when the call's request expires, if it waits
 }
 
 // Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.

@@ -150,6 +150,9 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 			m.Fault("outcome.ruling.effect: %v", err)
 		}
 	}
+	if r.Expires != 0 || m.Has("expires") {
+		m.Int("expires", (*int64)(&r.Expires))
+	}
 	m.Text("rule", &r.Rule, ruleBytesMax)
 }
 

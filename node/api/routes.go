@@ -123,6 +123,7 @@ func (s *Server) sections() []section {
 	all := []section{
 		{"Proofs", s.proofRoutes()},
 		{"Sessions and agents", s.sessionRoutes()},
+		{"Approvals", s.requestRoutes()},
 		{"Access", s.grantRoutes()},
 		{"What agents did", s.activityRoutes()},
 		{"Memories", s.memoryRoutes()},

@@ -44,7 +44,7 @@ type Request struct {
 	Hidden  bool             `json:"hidden,omitempty"`
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 	Salt    string           `json:"salt,omitempty"`
-	Text    string           `json:"text,omitempty"`   // missing if the agent did not send it, or it is erased
+	Text    string           `json:"text,omitempty"`   // missing if it was not sent or is erased, and on a member
 	Memory  *RequestedMemory `json:"memory,omitempty"` // set if the call would store the text as a memory
 
 	Approver string `json:"approver,omitempty"` // agent_id of who approved or rejected the call
@@ -95,7 +95,9 @@ func (r *Request) Verify() error {
 	sum := text.Sum()
 	call := hex.EncodeToString(sum[:])
 	if m := r.Memory; m != nil {
-		store := memory.Store{Scope: m.Scope, Text: sum, Replaces: m.Replaces, Sources: m.Sources, Until: int64(m.Until)}
+		store := memory.Store{
+			Scope: m.Scope, Text: sum, Replaces: m.Replaces, Sources: m.Sources, Until: int64(m.Until),
+		}
 		call = store.Call()
 	}
 

@@ -1,0 +1,317 @@
+package fsm
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// A call that waits for a person is a refused entry, and the state notes it as a request. Approvers find it there from
+// any machine, and all replicas of its agent learn the answer there.
+//
+//	waiting ──► approved ──► gone, when the approval is used up or has ended
+//	   │           │
+//	   ├───────────┴──► rejected ──► gone after a day
+//	   └──────────────► expired ───► gone after a day
+//
+// Only a call whose request is gone can ask again. Its agent can withdraw a request that is waiting or approved.
+
+// Limits of the requests of one agent with its replicas. A further one is refused, so that a flood of calls can push
+// out neither a call that waits nor a rejection.
+const (
+	OpenRequestsMax = 256  // waiting or approved
+	RequestsMax     = 1024 // with those that are rejected or have expired
+)
+
+const (
+	// deniedMillis is how long a rejected or expired call stays denied, in log time.
+	deniedMillis = minutesPerDay * minuteMillis
+
+	requestGone outcome.RequestState = ""
+)
+
+// request is the state's record of a call that has asked. Its entry has the tool, the effects and the amounts.
+type request struct {
+	_       struct{} `cbor:",toarray"`
+	Call    [32]byte
+	Agent   string   // agent_id of the replica that asked
+	Entry   int64    // index of the entry that asked
+	Effects [32]byte // their digest
+	Terms   [32]byte // see [parsedAction.terms]
+	Memory  bool
+	// Rules are the names of the rules that asked. Who may approve follows the rules in force, so that operators can
+	// correct the name of a team while calls wait.
+	Rules []string
+
+	DeadlineMillis int64 // log time from which the call is denied: when it expires, or when it was rejected
+	ApprovedMillis int64 // until when it is approved, by the leader's clock; 0 if it is not
+	Rejected       int64 // index of the entry that rejected it; 0 if none did
+}
+
+// requestsOf returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
+func requestsOf(account string) string {
+	sum := sha256.Sum256([]byte(account))
+	return stateRequest + hexOf(sum[:]) + "-"
+}
+
+func requestKey(agent *Agent, call [32]byte) []byte {
+	return stateKeyOf(requestsOf(agent.account()), hexOf(call[:]))
+}
+
+func (r *request) stateAt(at moment) outcome.RequestState {
+	switch {
+	case r.ApprovedMillis > at.clock:
+		return outcome.RequestApproved
+	case r.ApprovedMillis != 0, at.log >= r.DeadlineMillis+deniedMillis:
+		return requestGone
+	case r.Rejected != 0:
+		return outcome.RequestRejected
+	case at.log >= r.DeadlineMillis:
+		return outcome.RequestExpired
+	}
+	return outcome.RequestWaiting
+}
+
+func isOpenRequest(state outcome.RequestState) bool {
+	return state == outcome.RequestWaiting || state == outcome.RequestApproved
+}
+
+// callState is a call's request as it stands at one moment. The zero value means that it has none.
+type callState struct {
+	request
+	state    outcome.RequestState
+	approval *approval // set if the call is approved
+}
+
+// checkNotDenied returns a denial with a code if the call is rejected or has expired.
+func (c *callState) checkNotDenied(code pci.Code) error {
+	switch c.state {
+	case outcome.RequestRejected:
+		return refuse(code, outcome.ReasonRequestRejected)
+	case outcome.RequestExpired:
+		return refuse(code, outcome.ReasonRequestExpired)
+	default:
+		return nil
+	}
+}
+
+// callState reads the request of a call.
+func (r approvalReader) callState(agent *Agent, call [32]byte, at moment) (callState, error) {
+	var asked callState
+	found, err := load(r.enc, r.state, requestKey(agent, call), &asked.request)
+	if err != nil || !found {
+		return callState{}, err
+	}
+
+	if asked.stateAt(at) == outcome.RequestApproved {
+		asked.approval, err = r.approvalOf(&asked.request, agent)
+		switch {
+		case err != nil:
+			return callState{}, err
+		case asked.approval == nil:
+			asked.ApprovedMillis = 0 // its signer has lost the right, so somebody else must decide
+		case asked.approval.ended(at):
+			return callState{}, nil
+		}
+	}
+
+	asked.state = asked.stateAt(at)
+	if asked.state == requestGone {
+		return callState{}, nil
+	}
+	return asked, nil
+}
+
+// approvalOf returns the approval of a request, or nil if that is void.
+func (r approvalReader) approvalOf(asked *request, agent *Agent) (*approval, error) {
+	stored, err := r.all(agent)
+	if err != nil {
+		return nil, err
+	}
+
+	granted := stored.find(asked.Call)
+	valid := granted != nil && granted.Request == asked.Entry
+	if valid {
+		valid, err = r.authorized(granted, agent, granted.Rules)
+	}
+	if !valid {
+		return nil, err
+	}
+	return granted, nil
+}
+
+// readRequest reads data.request of a transition. Such a step never runs, so it claims no approval.
+func (w *work) readRequest(data *pci.Object) {
+	if !data.Has("request") {
+		return
+	}
+
+	value, _ := data.Any("request")
+	digest, ok := detached.ParseDigest(value)
+	if !ok {
+		data.Fault("data.request must be the digest of a text, with the fields sha256, length and entropy")
+	}
+	w.request = new(digest.SHA256)
+	w.approval = claimedApproval{}
+}
+
+// terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
+func (a *parsedAction) terms() [32]byte {
+	w := &a.work
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", a.name, w.tool, digestOfEffects(w.effects))
+	for _, given := range w.amounts {
+		text = fmt.Appendf(text, "%x=%d\n", given.argument, given.millionths)
+	}
+	return sha256.Sum256(text)
+}
+
+// askingNames returns the names of the rules that ask about the work.
+func (w *work) askingNames() (names []string) {
+	for _, rule := range w.asking {
+		names = append(names, rule.Name)
+	}
+	return names
+}
+
+// waitMillis returns how long the work may wait. The rule with the least time counts.
+func (w *work) waitMillis() int64 {
+	if len(w.asking) == 0 {
+		return effect.Day.Millis()
+	}
+
+	least := w.asking[0].WaitMillis()
+	for _, rule := range w.asking {
+		least = min(least, rule.WaitMillis())
+	}
+	return least
+}
+
+// requestChange is what a refused entry changes. It cannot be in scratch, because a denial discards that.
+type requestChange struct {
+	add  request
+	gone [][]byte // keys of the account's records that no longer matter
+}
+
+// askPerson denies work that needs a person's approval, and prepares its request.
+func (m *Machine) askPerson(eval *evaluation) error {
+	w := &eval.act.work
+	needed := refuse(pci.RejectFateViolation, reasonApprovalNeeded)
+	if w.request == nil || eval.sender.newcomer { // a denied newcomer is not registered
+		return needed
+	}
+
+	earlier, err := m.approvalReader().callState(&eval.sender.agent, *w.request, eval.at)
+	if err != nil {
+		return err
+	}
+	if err := earlier.checkNotDenied(pci.RejectFateViolation); err != nil {
+		return err
+	}
+
+	next := request{
+		Call:           *w.request,
+		Agent:          eval.sender.agent.ID,
+		Entry:          m.log.Size(),
+		Effects:        digestOfEffects(w.effects),
+		Terms:          eval.act.terms(),
+		Memory:         eval.act.name == action.MemoryStore,
+		Rules:          w.askingNames(),
+		DeadlineMillis: eval.at.log + w.waitMillis(),
+	}
+	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
+		return !slices.Contains(earlier.Rules, name)
+	})
+
+	switch {
+	case earlier.state == requestGone:
+		gone, err := m.roomForRequest(&eval.sender.agent, eval.at)
+		if err != nil {
+			return err
+		}
+		eval.asks = &requestChange{add: next, gone: gone}
+	case earlier.Terms != next.Terms || moreRulesAsk:
+		// An approval of the earlier request would not let this call run. Asking again gains no time.
+		if earlier.state == outcome.RequestWaiting {
+			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
+		}
+		eval.asks = &requestChange{add: next}
+	default:
+		next = earlier.request // a retry, or another replica
+	}
+
+	if eval.out.Ruling != nil {
+		eval.out.Ruling.Expires = outcome.Time(eval.at.clockAt(next.DeadlineMillis))
+	}
+	return needed
+}
+
+// roomForRequest denies a request of an agent that has too many. It returns the keys of those that are gone.
+func (m *Machine) roomForRequest(agent *Agent, at moment) (gone [][]byte, err error) {
+	var open, kept int
+	lower, upper := stateRange(requestsOf(agent.account()))
+	err = m.scratch.Scan(m.st, lower, upper, func(key, value []byte) error {
+		var stored request
+		if err := m.enc.dec.Unmarshal(value, &stored); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+
+		state := stored.stateAt(at)
+		if state == requestGone {
+			gone = append(gone, slices.Clone(key))
+			return nil
+		}
+		kept++
+		if isOpenRequest(state) {
+			open++
+		}
+		return nil
+	})
+
+	if err == nil && (open >= OpenRequestsMax || kept >= RequestsMax) {
+		err = refuse(pci.RejectFateViolation, outcome.ReasonRequestsFull)
+	}
+	return gone, err
+}
+
+// noteRequest stores the request of a refused proof, once it is certain that the proof gets an entry.
+func (m *Machine) noteRequest(eval *evaluation) error {
+	if eval.asks == nil {
+		return nil
+	}
+
+	for _, key := range eval.asks.gone {
+		m.scratch.Delete(key)
+	}
+
+	agent := &eval.sender.agent
+	added := &eval.asks.add
+	err := errors.Join(
+		m.closeApproval(agent, added.Call),
+		save(m.enc, m.scratch, requestKey(agent, added.Call), added),
+		save(m.enc, m.scratch, stateKeyOf(stateNewestRequest, ""), added.Entry))
+	m.scratch.Merge()
+	return err
+}
+
+// forgetCalls deletes the requests and approvals of an account. Its name can be given again, but they were for those
+// who had it before.
+func (m *Machine) forgetCalls(account string) error {
+	keys := [][]byte{stateKeyOf(stateApproval, account)}
+	lower, upper := stateRange(requestsOf(account))
+	err := m.scratch.Scan(m.st, lower, upper, func(key, _ []byte) error {
+		keys = append(keys, slices.Clone(key))
+		return nil
+	})
+
+	for _, key := range keys {
+		m.scratch.Delete(key)
+	}
+	return err
+}

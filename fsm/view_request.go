@@ -1,0 +1,239 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+)
+
+// Request is a call that has asked for a person's approval. Times are Unix milliseconds, by the leader's clock.
+type Request struct {
+	Call        [32]byte
+	State       outcome.RequestState
+	UntilMillis int64 // when that state ends
+	Entry       int64 // index of the entry that asked
+	AskedMillis int64
+	Agent       *Agent // the replica that asked
+	Session     string
+
+	Tool    string
+	Effects []effect.Effect
+	Amounts map[string]int64 // in millionths
+	Memory  *memory.Store    // nil for a transition
+	Text    [32]byte         // digest of the text beside Entry
+
+	Rules   []string // names of the rules that asked
+	Message string   // of these rules
+	By      []string // what they demand now, sorted; see [effect.Rule.By]
+
+	Approver   string // agent_id of who approved or rejected the call
+	Decided    int64  // index of the entry that did
+	Once       bool
+	Reason     string   // of a rejection, if it is in that entry
+	ReasonText [32]byte // or else the digest of the text beside it; zero without a reason
+}
+
+// Request returns the request of a call of an agent or its replicas at a time, or [ErrNotFound].
+func (v *View) Request(agentID string, call [32]byte, nowMillis int64) (*Request, error) {
+	agent, err := v.Agent(agentID)
+	if err != nil {
+		return nil, err
+	}
+
+	at := v.head.at(nowMillis)
+	asked, err := v.approvalReader().callState(agent, call, at)
+	if err != nil {
+		return nil, err
+	}
+	if asked.state == requestGone {
+		return nil, fmt.Errorf("request of call %x: %w", call, ErrNotFound)
+	}
+	return v.describeRequest(&asked, at)
+}
+
+// RequestFilter selects requests. An empty field does not restrict the result.
+type RequestFilter struct {
+	After    string    // where the previous page ended
+	Approver *[32]byte // a key that may approve the call
+	State    outcome.RequestState
+	Call     string // the beginning of the call's id, in hexadecimal
+}
+
+// requestScanMax bounds the work for one page of requests, in records.
+const requestScanMax = 4096
+
+// Requests lists at most countMax requests as they stand at a time. next is [RequestFilter.After] for the next page,
+// and "" on the last. A page can be empty although more follow.
+func (v *View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
+	at := v.head.at(nowMillis)
+	prefix, upper := stateRange(stateRequest)
+	scanned := 0
+	last := ""
+	err = v.snap.Scan(append(stateKeyOf(stateRequest, filter.After), 0), upper, func(key, value []byte) error {
+		if len(page) >= countMax || scanned >= requestScanMax {
+			next = last
+			return store.ErrEnough
+		}
+		scanned++
+		last = string(key[len(prefix):])
+
+		var stored request
+		if err := v.enc.dec.Unmarshal(value, &stored); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+		asked, selected, err := v.selectRequest(&stored, &filter, at)
+		if err != nil || !selected {
+			return err
+		}
+
+		described, err := v.describeRequest(&asked, at)
+		if err == nil {
+			page = append(page, *described)
+		}
+		return err
+	})
+	return page, next, err
+}
+
+// selectRequest applies a filter without reading an entry.
+func (v *View) selectRequest(stored *request, filter *RequestFilter, at moment) (callState, bool, error) {
+	if stored.stateAt(at) == requestGone || !strings.HasPrefix(hexOf(stored.Call[:]), filter.Call) {
+		return callState{}, false, nil
+	}
+
+	agent, err := v.Agent(stored.Agent)
+	if err != nil {
+		return callState{}, false, err
+	}
+	if filter.Approver != nil {
+		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.clock); err != nil || !may {
+			return callState{}, false, err
+		}
+	}
+
+	asked, err := v.approvalReader().callState(agent, stored.Call, at)
+	inState := filter.State == "" || filter.State == asked.state
+	return asked, asked.Entry == stored.Entry && inState, err
+}
+
+// MayApprove reports whether a key could approve a call of an agent, about which the rules with these names ask.
+func (v *View) MayApprove(key [32]byte, agent *Agent, rules []string, nowMillis int64) (bool, error) {
+	reader := v.approvalReader()
+	signer := sender{operator: reader.region.IsOperator(key)}
+	if !signer.operator {
+		approver, err := v.AgentByKey(key)
+		if errors.Is(err, ErrNotFound) {
+			return false, nil
+		}
+		if err != nil || approver.PublicKey != key || !approver.ActiveAt(nowMillis) {
+			return false, err
+		}
+		signer.agent = *approver
+	}
+	return signer.checkApproverOf(agent, reader.demandsOf(rules)) == nil, nil
+}
+
+// NewestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
+func (v *View) NewestRequest() (index int64, err error) {
+	_, err = load(v.enc, v.snap, stateKeyOf(stateNewestRequest, ""), &index)
+	return index, err
+}
+
+// describeRequest adds to a request what its entries and the rules in force say.
+func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
+	agent, err := v.Agent(asked.Agent)
+	if err != nil {
+		return nil, err
+	}
+	entry, err := v.proofEntry(asked.Entry)
+	if err != nil {
+		return nil, err
+	}
+
+	shown := &Request{
+		Call: asked.Call, State: asked.state, Entry: asked.Entry, AskedMillis: entry.ClockMillis(),
+		Agent: agent, Session: entry.Outcome.Session,
+		Rules: asked.Rules, Message: messagesOf(v.doc.rules, asked.Rules),
+		By: v.approvalReader().demandsOf(asked.Rules),
+	}
+	shown.readTerms(pci.ReadObject(entry.Envelope.Payload.Data), asked.Memory)
+
+	switch asked.state {
+	case outcome.RequestWaiting:
+		shown.UntilMillis = at.clockAt(asked.DeadlineMillis)
+	case outcome.RequestApproved:
+		shown.UntilMillis = asked.ApprovedMillis
+		shown.Approver = asked.approval.Approver
+		shown.Decided = asked.approval.Granted
+		shown.Once = asked.approval.Once
+	default:
+		shown.UntilMillis = at.clockAt(asked.DeadlineMillis + deniedMillis)
+	}
+	if asked.Rejected == 0 {
+		return shown, nil
+	}
+
+	rejection, err := v.proofEntry(asked.Rejected)
+	if err != nil {
+		return nil, err
+	}
+	shown.readRejection(rejection)
+	return shown, nil
+}
+
+func messagesOf(rules []effect.Rule, names []string) string {
+	var messages []string
+	for i := range rules {
+		if rules[i].Message != "" && slices.Contains(names, rules[i].Name) {
+			messages = append(messages, rules[i].Message)
+		}
+	}
+	return strings.Join(messages, " ")
+}
+
+func (r *Request) readTerms(data *pci.Object, isMemory bool) {
+	if isMemory {
+		r.Memory = new(memory.ReadStore(data))
+		r.Text = r.Memory.Text
+		r.Tool = effect.MemoryTool
+		r.Effects = memory.Effects(r.Memory.Scope)
+		return
+	}
+
+	r.Text = r.Call
+	r.Tool = data.OptionalText("tool", wordsBytesMax)
+	r.Effects = effect.ReadList(data)
+	r.Amounts = map[string]int64{}
+	for _, given := range readAmounts(data) {
+		r.Amounts[given.argument] = given.millionths
+	}
+}
+
+func (r *Request) readRejection(entry *Entry) {
+	r.Approver = entry.Envelope.Sender.AgentID
+	r.Decided = entry.Index
+
+	reason := entry.Envelope.Payload.Data.At("reason")
+	if digest, isDigest := detached.ParseDigest(reason); isDigest {
+		r.ReasonText = digest.SHA256
+	} else {
+		r.Reason = reason.String()
+	}
+}
+
+// proofEntry returns an entry that the state names as that of a proof.
+func (v *View) proofEntry(index int64) (*Entry, error) {
+	entry, err := v.Entry(index)
+	if err == nil && entry.Envelope == nil {
+		err = fmt.Errorf("%w: entry %d holds no proof", ErrDiverged, index)
+	}
+	return entry, err
+}

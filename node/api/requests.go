@@ -1,0 +1,231 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"regexp"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// The arguments of a waiting call go only to readers and to the keys that may approve it. An approver's laptop can list
+// the calls without a passphrase, but not their arguments, because its agents can read its key.
+
+const (
+	approverParam = "approver"
+	callParam     = "call"
+	stateParam    = "state"
+
+	// requestsPerPage is small, because each request can have two texts of 64 KiB.
+	requestsPerPage = 10
+)
+
+var callPrefixPattern = regexp.MustCompile(`^[0-9a-f]{1,64}$`)
+
+func (s *Server) requestRoutes() []route {
+	const hexDigits = "64 lower-case hexadecimal digits"
+	approver := param{in: inQuery, name: approverParam, about: "Only calls that this public key may approve"}
+	prefix := param{in: inQuery, name: callParam, about: "Only calls whose id begins like this"}
+	call := param{in: inPath, name: callParam, about: "Id of the call"}
+	state := param{in: inQuery, name: stateParam, about: "Only calls in this state", choices: []string{
+		string(outcome.RequestWaiting), string(outcome.RequestApproved),
+		string(outcome.RequestRejected), string(outcome.RequestExpired),
+	}}
+
+	return []route{
+		get(access.Agent, "/v1/approvals", "List the calls that have asked for approval", wire.Requests{}, s.inbox,
+			like(approver, digestPattern, "a public key, "+hexDigits), state,
+			like(prefix, callPrefixPattern, "the id of a call, up to "+hexDigits),
+			after(), limit(requestsPerPage, requestsPerPage), consistency()).showing(),
+		get(access.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of a call that has asked for approval",
+			wire.Request{}, s.oneRequest,
+			id("Id of the agent, or of one of its replicas"), like(call, digestPattern, "the id of a call, "+hexDigits),
+			consistency()).
+			or(http.StatusNotFound).showing(),
+	}
+}
+
+// sight says how much of a request a caller may see.
+type sight int
+
+const (
+	seesNothing sight = iota
+	seesState
+	seesReason // also that of a rejection
+	seesAll
+)
+
+// callingAgent returns the active agent whose key a viewer has proved. found is false if there is none.
+func (v view) callingAgent(who viewer) (agent *fsm.Agent, found bool, err error) {
+	if who.key == nil {
+		return nil, false, nil
+	}
+
+	agent, err = v.activeAgent(*who.key)
+	if errors.Is(err, fsm.ErrNotFound) {
+		return nil, false, nil
+	}
+	return agent, err == nil, err
+}
+
+func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
+	filter := fsm.RequestFilter{After: a[afterParam], State: outcome.RequestState(a[stateParam]), Call: a[callParam]}
+	if key := new([32]byte); pci.DecodeHex(key[:], a[approverParam]) {
+		filter.Approver = key
+	}
+
+	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	return s.readEntries(r, a.consistency(), func(v view) (*reply, error) {
+		sees, err := v.sightOfInbox(who, filter.Approver)
+		if err != nil {
+			return nil, err
+		}
+		if sees == seesNothing {
+			return nil, who.refusal("Only readers may list all calls that ask for approval. " +
+				"An approver and its owner's agents may list those of that approver, once an operator has accepted it.")
+		}
+
+		list, next, err := v.Requests(filter, time.Now().UnixMilli(), a.limit())
+		if err != nil {
+			return nil, err
+		}
+
+		page := wire.Requests{Requests: make([]wire.Request, len(list)), Next: next}
+		for i := range list {
+			if page.Requests[i], err = s.showRequest(&list[i], sees); err != nil {
+				return nil, err
+			}
+		}
+		return jsonReply(page, nil)
+	})
+}
+
+func (v view) sightOfInbox(who viewer, approverKey *[32]byte) (sight, error) {
+	if who.reader {
+		return seesAll, nil
+	}
+
+	caller, found, err := v.callingAgent(who)
+	if !found {
+		return seesNothing, err
+	}
+
+	approver, found, err := v.callingAgent(viewer{key: approverKey})
+	switch {
+	case !found || !approver.Approver || caller.Payer() != approver.Owner:
+		return seesNothing, err
+	case caller.PublicKey == approver.PublicKey:
+		return seesAll, nil
+	}
+	return seesState, nil
+}
+
+func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
+	var call [32]byte
+	pci.DecodeHex(call[:], a[callParam]) // the route has checked it
+
+	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
+		asked, err := v.Request(a[idParam], call, time.Now().UnixMilli())
+		if errors.Is(err, fsm.ErrNotFound) {
+			return nil, failf(http.StatusNotFound,
+				"This call does not wait: it has run, its request has ended, or it has never asked.")
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		sees, err := v.sightOfRequest(who, asked)
+		if err != nil {
+			return nil, err
+		}
+		if sees == seesNothing {
+			return nil, who.refusal("Only readers, its approvers and its agent may see this call. " + provesKey)
+		}
+		return jsonReply(s.showRequest(asked, sees))
+	})
+}
+
+func (v view) sightOfRequest(who viewer, asked *fsm.Request) (sight, error) {
+	if who.reader {
+		return seesAll, nil
+	}
+
+	caller, found, err := v.callingAgent(who)
+	if !found {
+		return seesNothing, err
+	}
+
+	// One replica does not get the arguments of another, which may serve another customer.
+	isItsLaptop := asked.Agent.Admitted != nil && asked.Agent.Admitted.Holder == caller.PublicKey
+	if isItsLaptop || caller.SharesCallsWith(asked.Agent) {
+		return seesReason, nil
+	}
+
+	approves, err := v.MayApprove(caller.PublicKey, asked.Agent, asked.Rules, time.Now().UnixMilli())
+	if !approves {
+		return seesNothing, err
+	}
+	return seesAll, nil
+}
+
+func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, error) {
+	shown := wire.Request{
+		Call: hexOf(asked.Call), State: asked.State, Until: outcome.Time(asked.UntilMillis),
+		Entry: asked.Entry, Asked: outcome.Time(asked.AskedMillis), Session: asked.Session,
+		AgentID: asked.Agent.ID, Name: cmp.Or(asked.Agent.Name, asked.Agent.ID), Owner: asked.Agent.Payer(),
+		Tool: asked.Tool, Effects: asked.Effects, Rules: asked.Rules, Message: asked.Message, By: asked.By,
+		Approver: asked.Approver, Decided: asked.Decided, Once: asked.Once, Hidden: sees < seesAll,
+	}
+	if sees < seesReason {
+		return shown, nil
+	}
+
+	reason, err := s.textOf(asked.Decided, asked.ReasonText)
+	shown.Reason = cmp.Or(asked.Reason, reason.Text)
+	if err != nil || sees < seesAll {
+		return shown, err
+	}
+
+	shown.Amounts = asked.Amounts
+	if m := asked.Memory; m != nil {
+		shown.Memory = &wire.RequestedMemory{
+			Scope: m.Scope, Replaces: m.Replaces, Sources: m.Sources, Until: outcome.Time(m.Until),
+		}
+	}
+
+	text, err := s.textOf(asked.Entry, asked.Text)
+	if text.Text != "" {
+		shown.Salt = hexOf(text.Salt)
+		shown.Text = text.Text
+	}
+	return shown, err
+}
+
+// textOf returns the text with a digest beside an entry, or the zero text if this node does not have it.
+func (s *Server) textOf(index int64, digest [32]byte) (detached.Text, error) {
+	if digest == [32]byte{} {
+		return detached.Text{}, nil
+	}
+
+	// A member has no texts, but an agent that polls it must still learn the answer.
+	records, _, err := s.backend.Texts(index, index, textsBytesMax)
+	if _, lacksTexts := errors.AsType[*Unavailable](err); lacksTexts {
+		return detached.Text{}, nil
+	}
+
+	for i := range records {
+		if records[i].Text.Sum() == digest {
+			return records[i].Text, nil
+		}
+	}
+	return detached.Text{}, err
+}
