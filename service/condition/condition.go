@@ -1,0 +1,124 @@
+// Package condition evaluates the `when` of a rule, which is an expression in CEL.
+//
+// The agent chooses the arguments, so the package is stricter than CEL. Comparing values of different types is an
+// error, and so is reading a name that an object has in another case of its letters. A rule applies after any error.
+// Work and memory are bounded whatever a condition says, because a project's file may be hostile.
+//
+// Only an agent's machine evaluates conditions. The state machine must not: a result can depend on the clock, on the
+// order of a map and on the version of the library.
+package condition
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"cel.dev/cel-go/common/cost"
+	"cel.dev/cel-go/common/types"
+	"cel.dev/cel-go/common/types/ref"
+	"cel.dev/cel-go/interpreter"
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// Facts is what conditions know about a call.
+type Facts struct {
+	Tool    string
+	Args    pci.Value // null has no arguments; any other value that is no object is the argument "input"
+	Context pci.Value // an object, or null
+	Now     time.Time
+
+	// Each of these is called at most once, when a condition reads its variable. nil stands for an empty list.
+	Programs func() ([]string, error)
+	Earlier  func() ([]EarlierCall, error)
+}
+
+// EarlierCall is an allowed call of the same conversation.
+type EarlierCall struct {
+	Tool string
+	At   time.Time
+	Done bool      // it has ended, and did not fail
+	Args pci.Value // see [Keep]; with null, reading them is an error
+}
+
+// cachedMax has room for the conditions of all layers.
+const cachedMax = 1024
+
+// Cache has the compiled conditions that were used last. It is safe for concurrent use.
+type Cache struct {
+	byText *lru.Cache[string, func() (*compiled, error)]
+}
+
+// NewCache returns an empty cache.
+func NewCache() *Cache {
+	byText, _ := lru.New[string, func() (*compiled, error)](cachedMax) // it fails only for a size below 1
+	return &Cache{byText: byText}
+}
+
+func (c *Cache) get(text string) (*compiled, error) {
+	once, found := c.byText.Get(text)
+	if !found {
+		once = sync.OnceValues(func() (*compiled, error) { return compile(text) })
+		c.byText.Add(text, once)
+	}
+	return once()
+}
+
+// Evaluation evaluates conditions for one call. They share [CostMax]. It is not safe for concurrent use.
+type Evaluation struct {
+	cache     *Cache
+	variables variables
+	spent     *cost.Tracker // nil before the first condition
+}
+
+// Begin begins an evaluation. The facts must not change during it.
+func (c *Cache) Begin(facts *Facts) *Evaluation {
+	return &Evaluation{cache: c, variables: variables{facts: facts, known: map[string]ref.Val{}}}
+}
+
+// Holds reports whether a condition is true. With an error it returns true too, so that the rule applies. The error may
+// be [ErrCost], and may quote a value of the call.
+func (e *Evaluation) Holds(text string) (bool, error) {
+	result, err := e.evaluate(text)
+	if _, canceled := errors.AsType[interpreter.EvalCancelledError](err); canceled {
+		return true, ErrCost
+	}
+	if err != nil {
+		return true, err
+	}
+
+	holds, isBool := result.(types.Bool)
+	if !isBool {
+		return true, fmt.Errorf("its result is %s, and not true or false", kindOf(result))
+	}
+	return bool(holds), nil
+}
+
+func (e *Evaluation) evaluate(text string) (_ ref.Val, err error) {
+	if e.spent == nil {
+		e.spent, err = cost.NewTracker(prices{}, cost.TrackerLimit(CostMax))
+		if err != nil {
+			return nil, err
+		}
+	}
+	if e.spent.ActualCost() > CostMax {
+		return nil, ErrCost
+	}
+
+	condition, err := e.cache.get(text)
+	if err != nil {
+		return nil, err
+	}
+
+	frame, err := interpreter.NewExecutionFrame(&e.variables)
+	if err != nil {
+		return nil, err
+	}
+	defer frame.Close()
+
+	frame.SetCostTracker(e.spent)
+	result, _, err := condition.program.Eval(frame)
+	return result, err
+}

@@ -1,0 +1,102 @@
+package condition
+
+import (
+	"errors"
+
+	"cel.dev/cel-go/common/operators"
+	"cel.dev/cel-go/common/types"
+	"cel.dev/cel-go/common/types/ref"
+	"cel.dev/cel-go/common/types/traits"
+	"cel.dev/cel-go/interpreter"
+)
+
+// CostMax limits the work of an [Evaluation]. A simple step costs 1.
+const CostMax = 1_000_000
+
+// ErrCost indicates that an evaluation has reached [CostMax].
+var ErrCost = errors.New("the conditions need more work than one call may take: make the call smaller")
+
+const (
+	bytesPerStep   = 32 // that a function reads
+	matchesPerStep = 32 // of one byte with one instruction of a regular expression
+	timeZoneCost   = 500
+)
+
+// prices replaces CEL's costs of functions. Those count 1 if the types are known only at run time, as for all arguments.
+type prices struct{}
+
+// CallCost implements the estimator of CEL, which asks after each call.
+func (prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
+	steps := 1
+	for _, arg := range args {
+		steps += bytesOf(arg) / bytesPerStep
+	}
+
+	switch {
+	case function == advanceName:
+		given, _ := args[0].(types.Int)
+		steps = int(given)
+	case function == "split":
+		steps += weigh(result, CostMax)
+	case takesTimeZone(function) && len(args) > 1:
+		steps += timeZoneCost
+	case function == operators.Add:
+		// The loops map and filter append in place.
+		if _, inPlace := args[0].(traits.MutableLister); !inPlace {
+			steps += weigh(result, CostMax)
+		}
+	}
+	return new(uint64(steps)) //nolint:gosec // it is not negative
+}
+
+const advanceName = "@advance"
+
+// advance is a call that costs as much as its argument says.
+type advance struct{}
+
+func (advance) Function() string   { return advanceName }
+func (advance) OverloadID() string { return advanceName }
+
+// charge counts work. At [CostMax] it ends the evaluation, with a panic that CEL recovers.
+func charge(frame *interpreter.ExecutionFrame, steps int) {
+	frame.CostTracker().EvalUnary(frame, 0, advance{}, types.Int(steps), nil)
+}
+
+// weigh returns the cost of reading a whole value. It stops as soon as that is above most.
+func weigh(value ref.Val, most int) int {
+	steps := 1 + bytesOf(value)/bytesPerStep
+	container, isContainer := value.(traits.Iterable)
+	if !isContainer {
+		return steps
+	}
+
+	fields, isObject := value.(traits.Mapper)
+	for all := container.Iterator(); steps <= most && all.HasNext() == types.True; {
+		next := all.Next()
+		steps += weigh(next, most-steps)
+		if isObject {
+			steps += weigh(fields.Get(next), most-steps)
+		}
+	}
+	return steps
+}
+
+func bytesOf(value ref.Val) int {
+	if data, isBytes := value.(types.Bytes); isBytes {
+		return len(data)
+	}
+	return len(textOf(value))
+}
+
+// weighed is a list or a map that a condition makes. It costs its whole content, because each [x, x] doubles that.
+type weighed struct{ interpreter.InterpretableV2 }
+
+func (w weighed) Exec(frame *interpreter.ExecutionFrame) ref.Val {
+	made := w.InterpretableV2.Exec(frame)
+	charge(frame, weigh(made, CostMax))
+	return made
+}
+
+func (w weighed) Eval(vars interpreter.Activation) ref.Val {
+	return interpreter.EvalActivation(vars, w.Exec)
+}
