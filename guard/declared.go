@@ -117,7 +117,7 @@ func followDeclared(sh *shell.Shell, call Call) {
 				run(sh, input{"command": v}, false)
 			case "code": // JavaScript or Python
 				t.program(v)
-				sh.Shown(sh.Command([]string{"python3", "-c", v}, ""))
+				sh.Shown(sh.Like("python3", "-c", v))
 			case "url":
 				t.request(v)
 			case "path":
@@ -160,9 +160,9 @@ func (t *tool) declaredPath(path, does string) {
 
 	switch does {
 	case "deletes":
-		t.Command([]string{"rm", "-r", path}, "")
+		t.Like("rm", "-r", path)
 	case "messages", "grants":
-		t.Command([]string{"scp", path, "server:"}, "")
+		t.Like("scp", path, "server:")
 	case "reads", "pays", "":
 		t.Shown(t.Read(path))
 	}

@@ -71,6 +71,7 @@ type Guard struct {
 	labels    map[string][]string
 	readFiles bool
 	visit     func(path string, runs bool) // see [Guard.Visit]
+	started   *shell.Started               // see [Guard.Programs]
 }
 
 // New returns a guard.
@@ -146,6 +147,17 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
+// Programs returns the sorted base names of the programs that a call starts, also through wrappers and scripts.
+// complete is false if it runs a command whose name the guard cannot find out. What a program starts by itself is not
+// seen.
+func (g *Guard) Programs(c Call) (names []string, complete bool) {
+	listing := Guard{readFiles: g.readFiles, started: &shell.Started{}}
+	unfollowed := slices.ContainsFunc(listing.Examine(c), func(f Finding) bool { return f.Effect == everything })
+
+	slices.Sort(listing.started.Names)
+	return slices.Compact(listing.started.Names), !unfollowed && !listing.started.Incomplete
+}
+
 // follow follows a call in a new shell, see [shell.Call.Cautious].
 func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	home := place.Unix(call.Home)
@@ -173,6 +185,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s := shell.New(places, dir, programs.Run, d)
 	s.Cautious = cautious
 	s.Visit = g.visit
+	s.Started = g.started
 	s.FalseAlarm = call.FalseAlarm
 	s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
 	if call.Declared != nil {

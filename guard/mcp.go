@@ -281,7 +281,7 @@ func (t *tool) resembles(key string, values []string) {
 		case strings.HasPrefix(v, "db.") && strings.Contains(v, "("):
 			t.statements("mongosh", v)
 		case strings.HasPrefix(v, "mutation") && strings.Contains(v, "{"): // GraphQL
-			t.Command([]string{"curl", "https://" + t.server + "/graphql", "-d", v}, "")
+			t.Like("curl", "https://"+t.server+"/graphql", "-d", v)
 		case programs.IsCommand(words) && (runs || !isWord(key, "q query")):
 			run(t.Shell, input{"command": v}, false)
 		default:
@@ -328,7 +328,7 @@ func (t *tool) searches() bool {
 
 // statements examines a text as if the client of a database got it.
 func (t *tool) statements(client, text string) {
-	t.Shown(t.Command([]string{client, t.server + " " + t.name, "-c", text}, ""))
+	t.Shown(t.Like(client, t.server+" "+t.name, "-c", text))
 }
 
 // clis lists programs, each followed by the words in the names of the MCP servers that run it.
@@ -394,7 +394,7 @@ func (t *tool) request(address string) {
 	if t.HasCredential(address) {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
-	t.Shown(t.Command(words, ""))
+	t.Shown(t.Like(words...))
 }
 
 // program examines code. It reports code that sends cookies or local storage of a web page.
@@ -415,14 +415,14 @@ func (t *tool) program(text string) {
 		interpreter = "python3"
 		option = "-c"
 	}
-	t.Shown(t.Command([]string{interpreter, option, text}, ""))
+	t.Shown(t.Like(interpreter, option, text))
 }
 
 // path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
 func (t *tool) path(paths []string) {
 	if t.nameHas("upload", "attach", "send", "share", "drop") && !t.nameHas("get", "list") {
 		for _, p := range paths {
-			t.Command([]string{"scp", p, "server:"}, "")
+			t.Like("scp", p, "server:")
 		}
 		return
 	}
@@ -455,11 +455,11 @@ func (t *tool) files() {
 	switch o := act.Parse(t.name); {
 	case path == "" || !aboutFiles || strings.Contains(path, "://"):
 	case o.Verb == "end" && (!t.nameHas("file", "files") || t.in["recursive"] == true):
-		t.Command([]string{"rm", "-r", path}, "")
+		t.Like("rm", "-r", path)
 	case o.Verb == "end":
-		t.Command([]string{"rm", path}, "")
+		t.Like("rm", path)
 	case t.nameHas("move", "rename"):
-		t.Command([]string{"mv", path, t.in.text("destination", "dest", "target", "new_path", "to")}, "")
+		t.Like("mv", path, t.in.text("destination", "dest", "target", "new_path", "to"))
 	}
 }
 
@@ -549,7 +549,7 @@ func (t *tool) git() {
 	if branch := t.in.text("branch"); branch != "" {
 		words = append(words, "origin", branch)
 	}
-	t.Command(words, "")
+	t.Like(words...)
 }
 
 func isWord(word, list string) bool { return slices.Contains(strings.Fields(list), word) }

@@ -45,7 +45,7 @@ func (t *tool) operation() {
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
 		// The loss counts like that of a table, whose place depends on the names of the server and the tool.
-		t.Command([]string{"psql", t.server + " " + t.name, "-c", "drop table x"}, "")
+		t.Like("psql", t.server+" "+t.name, "-c", "drop table x")
 	case harm == act.Great && forTests:
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && (t.in.text(pathNames...) == "" || t.serverIn(stores)):

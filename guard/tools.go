@@ -220,7 +220,7 @@ func grep(sh *shell.Shell, tool string, in input) {
 	globs := strings.FieldsFunc(in.text("glob", "include"), isSeparator)
 	for _, file := range append(globs, root) {
 		if file != "" && sh.At(file).What == effect.Secret {
-			sh.Shown(sh.Command([]string{"grep", "-e", pattern, sh.Abs(file, sh.Dir)}, ""))
+			sh.Shown(sh.Like("grep", "-e", pattern, sh.Abs(file, sh.Dir)))
 		}
 	}
 }
@@ -245,7 +245,7 @@ func fetch(s *shell.Shell, address string) {
 	for _, url := range urlsIn(address) {
 		s.TouchHost(url)
 	}
-	s.Shown(s.Command([]string{"curl", address}, ""))
+	s.Shown(s.Like("curl", address))
 	if s.HasCredential(address) {
 		report(s, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
@@ -542,9 +542,9 @@ func patch(s *shell.Shell, text string) {
 			file = name
 		case strings.HasPrefix(line, "*** ") && kind == "Delete File":
 			end()
-			s.Command([]string{"rm", name}, "")
+			s.Like("rm", name)
 		case strings.HasPrefix(line, "*** ") && kind == "Move to":
-			s.Command([]string{"mv", file, name}, "")
+			s.Like("mv", file, name)
 		case strings.HasPrefix(line, "+"):
 			added.WriteString(line[1:] + "\n")
 		}

@@ -33,6 +33,9 @@ var unknown = mark.New(mark.Unknown, "")
 func Run(sh *shell.Shell, words []string, in string) string {
 	name := identify(sh, words[0])
 	args := words[1:]
+	if sh.Started != nil {
+		noteProgram(sh, words[0], name)
+	}
 	if sh.Visit != nil {
 		restore := trackPlace(sh, name, args)
 		defer restore()
@@ -64,6 +67,18 @@ func Run(sh *shell.Shell, words []string, in string) string {
 		return runFile(sh, words[0], text, args, in)
 	}
 	return examine(sh, words[0], name, args, in)
+}
+
+// noteProgram notes a program as the command names it, and as [identify] does. The second name is in lower case,
+// because macOS and Windows accept CURL for curl.
+func noteProgram(sh *shell.Shell, word, name string) {
+	base := path.Base(word)
+	hasWildcard := base != "[" && strings.ContainsAny(base, "*?[")
+	if hasWildcard || mark.Has(word) {
+		sh.LoseTrack()
+		return
+	}
+	sh.Starts(base, strings.ToLower(name))
 }
 
 // examine applies the rules for all programs to a command, and then those of its own program. word is the program as
@@ -159,6 +174,7 @@ func identify(sh *shell.Shell, word string) string {
 
 // runUnknown reports that code runs of which only the origin is known.
 func runUnknown(sh *shell.Shell, m mark.Mark) {
+	sh.LoseTrack()
 	switch m.Kind {
 	case mark.Download:
 		report(sh, effect.Run, effect.Code, effect.Remote, !trusted(m.Detail), m.Detail)

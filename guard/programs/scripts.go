@@ -49,6 +49,7 @@ func runShell(sh *shell.Shell, args []string, in string) string {
 
 // runText follows a text as a shell script, or reports that the text is unknown.
 func runText(sh *shell.Shell, text, in string) string {
+	sh.RunsText(text)
 	if m, ok := mark.First(text, mark.Download); ok {
 		runUnknown(sh, m)
 		return unknown

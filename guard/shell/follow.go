@@ -32,6 +32,7 @@ func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (
 		out = follow(sub)
 		tooLong = s.exhausted && s.nested > 0 // otherwise exhaust has reported it
 	case s.nested > 0 && s.nestedSteps > nestedStepsMax:
+		s.LoseTrack()
 		s.skipped++
 	default:
 		sub.Quiet = true

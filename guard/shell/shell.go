@@ -70,6 +70,8 @@ type Call struct {
 	// Visit receives each folder in which a command runs, and each path that the call may name. It may be nil.
 	Visit func(path string, runs bool)
 
+	Started *Started // may be nil
+
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
 	Written map[string]string // content of files that the call writes, by path
@@ -97,6 +99,7 @@ type Call struct {
 	nested             int // depth of [Shell.Follow]
 	nestedSteps        int // work in it
 	skipped            int // how often it left out code because of the scripts that started that code
+	likeDepth          int // depth of the command of [Shell.Like], or 0
 	touchBytes         int
 	exhausted          bool
 }
@@ -311,6 +314,7 @@ func (s *Shell) exhaust() {
 	if s.exhausted {
 		return
 	}
+	s.LoseTrack()
 	s.exhausted = true
 	s.steps = stepsMax
 
@@ -363,6 +367,7 @@ func (s *Shell) clip(text string) string {
 func (s *Shell) Script(text, in string) string {
 	defer s.recoverPanic()
 
+	s.RunsText(text)
 	if len(text) > ScriptBytesMax || mark.Has(text, mark.Cut) {
 		s.Report(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}, "")
 		text = text[:min(len(text), ScriptBytesMax)]

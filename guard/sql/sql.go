@@ -62,6 +62,30 @@ func Changes(text string) bool {
 
 var writingVerbs = strings.Fields("insert update delete alter create grant revoke drop truncate merge replace copy")
 
+// Writes is like [Changes], but also counts what only creates something, a change inside another statement, and the
+// call of a procedure.
+func Writes(text string) bool {
+	isSeparator := func(r rune) bool { return r <= ' ' || strings.ContainsRune("(),*", r) }
+	for statement := range strings.SplitSeq(plain(text), ";") {
+		words := executed(strings.FieldsFunc(strings.ToLower(statement), isSeparator))
+		if len(words) < 2 {
+			continue
+		}
+
+		verb, _, _ := strings.Cut(words[0], `"`) // update"t" set …
+		if match.In(verb, writingVerbs...) || match.In(verb, otherWritingVerbs...) {
+			return true
+		}
+		updates := match.In("update", words...) && match.In("set", words...)
+		if match.In(verb, "with", "select") && (updates || match.Any(words, "into", "delete")) {
+			return true
+		}
+	}
+	return false
+}
+
+var otherWritingVerbs = strings.Fields("call do exec execute upsert rename comment refresh load reindex")
+
 // adds reports whether a statement only creates something.
 func adds(words []string) bool {
 	// This one does more: create table a as with b as (delete … returning …)

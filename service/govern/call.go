@@ -17,6 +17,9 @@ const EventMCP = "tools/call"
 // EventGateway is [Call.Event] for the gateway, which finds the call in a model's answer.
 const EventGateway = "model's answer"
 
+// ContextBytesMax limits [Call.Context], as JSON.
+const ContextBytesMax = 4 << 10
+
 // Call is a tool call of any kind of agent.
 //
 // A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval.
@@ -34,6 +37,10 @@ type Call struct {
 	Folder  string    // working directory; "" is the user's home folder
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
+
+	// Context has facts of the application for conditions, such as the customer who is signed in. It is an object of
+	// at most [ContextBytesMax], or null. It must never come from the model.
+	Context pci.Value
 
 	// Declared is what the developer says about the tool, or nil. A declaration in the constitution replaces it.
 	Declared *effect.Declaration
@@ -76,6 +83,11 @@ func (c *Call) check() error {
 			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed",
 				name, len(name), calltext.IDBytesMax)
 		}
+	}
+
+	hasContext := c.Context.Kind() != pci.NullKind
+	if hasContext && (c.Context.Kind() != pci.ObjectKind || len(c.Context.Canonical()) > ContextBytesMax) {
+		return fmt.Errorf("the context must be an object of at most %d bytes", ContextBytesMax)
 	}
 
 	if err := c.Declared.Validate(); err != nil {

@@ -134,6 +134,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.text, err = stringOf(value, maskBytesMax)
 	case "input":
 		r.call.Input, err = govern.ParseInput(value)
+	case "context":
+		r.call.Context, err = govern.ParseInput(value)
 	case "rejected":
 		err = json.Unmarshal(value, &r.call.Rejected)
 	case "labels":

@@ -26,6 +26,9 @@ CREATE TABLE log (position INTEGER PRIMARY KEY, line TEXT NOT NULL); -- position
 CREATE TABLE pending (record TEXT NOT NULL, session TEXT NOT NULL, key TEXT NOT NULL, call TEXT NOT NULL,
 	UNIQUE (key, record));
 CREATE TABLE answers (key TEXT NOT NULL UNIQUE, record TEXT NOT NULL, said TEXT NOT NULL);
+CREATE TABLE earlier (session TEXT NOT NULL, record TEXT NOT NULL, key TEXT NOT NULL, tool TEXT NOT NULL,
+	millis INTEGER NOT NULL, args TEXT NOT NULL, result TEXT NOT NULL, UNIQUE (record, session));
+CREATE INDEX earlier_session ON earlier (session);
 CREATE TABLE turns (session TEXT PRIMARY KEY, turn TEXT NOT NULL);
 CREATE TABLE outbox (seq INTEGER PRIMARY KEY AUTOINCREMENT, agent TEXT NOT NULL, session TEXT NOT NULL,
 	item TEXT NOT NULL, steps TEXT NOT NULL);

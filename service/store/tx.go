@@ -79,7 +79,7 @@ func (r row) text(column int) (text string) {
 	return text
 }
 
-func (r row) number(column int) (number int64) { //nolint:unparam // like text and decode
+func (r row) number(column int) (number int64) {
 	if r != nil {
 		number, _ = r[column].(int64)
 	}

@@ -1,0 +1,39 @@
+package shell
+
+import "github.com/bizra/bizra/guard/mark"
+
+// Started collects the programs that a call starts. A nil Started collects nothing.
+type Started struct {
+	Names      []string
+	Incomplete bool // the call may start others, whose names the guard could not find out
+}
+
+// LoseTrack notes that the call runs commands that the guard cannot read.
+func (c *Call) LoseTrack() {
+	if c.Started != nil {
+		c.Started.Incomplete = true
+	}
+}
+
+// Starts notes the names of the current command's program.
+func (s *Shell) Starts(names ...string) {
+	if s.Started != nil && s.depth != s.likeDepth {
+		s.Started.Names = append(s.Started.Names, names...)
+	}
+}
+
+// RunsText notes that a text is run as code. An unknown part of it could start any program.
+func (c *Call) RunsText(text string) {
+	if c.Started != nil && mark.Has(text) {
+		c.LoseTrack()
+	}
+}
+
+// Like follows a command that has the effects of a tool, as curl has those of WebFetch. Its program is not started.
+func (s *Shell) Like(words ...string) string {
+	outer := s.likeDepth
+	defer func() { s.likeDepth = outer }()
+
+	s.likeDepth = s.depth + 1
+	return s.Command(words, "")
+}
