@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/homefile"
 )
@@ -25,9 +26,8 @@ func signedHome(t *testing.T) *Home {
 	t.Setenv("HOME", t.TempDir())
 	home, err := Open(t.TempDir())
 	succeed(t, err)
-	key, err := pci.GenerateKey()
-	succeed(t, err, homefile.WriteDurably(home.ApproverPath(), []byte("encrypted")), home.Reload())
-	succeed(t, home.Sign(key, nil))
+	succeed(t, homefile.WriteDurably(home.ApproverPath(), []byte("encrypted")), home.Reload())
+	succeed(t, home.Sign(fsmtest.Key("approver"), nil))
 	return home
 }
 

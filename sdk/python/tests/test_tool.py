@@ -106,15 +106,15 @@ def test_harmful_calls_do_not_run():
     def search(**options):
         pytest.fail("it ran")
 
-    @bizra.tool("pays", label=lambda amount: 1 / amount)
+    @bizra.tool("pays")
     def refund(amount):
         pytest.fail("it ran")
 
     with pytest.raises(bizra.Denied) as denied:
         search(q=b"DROP TABLE orders")
     assert denied.value.rule
-    with pytest.raises(bizra.Denied, match="division by zero"):
-        refund(0)
+    with pytest.raises(bizra.ApprovalRequired):  # the condition cannot compare a text
+        refund("20")
 
 
 @dataclasses.dataclass(slots=True)

@@ -1,6 +1,6 @@
 // The adapter for the Vercel AI SDK.
 import { types } from "node:util";
-import type { InferToolInput, Tool, ToolApprovalStatus, ToolSet } from "ai";
+import type { Tool, ToolApprovalStatus, ToolSet } from "ai";
 import { encode } from "./encode.js";
 import { ApprovalRequired, begin, reject, type Call, type Declaration } from "./guard.js";
 
@@ -14,14 +14,14 @@ type Approver = (input: unknown, options: { toolCallId: string; messages: any[];
  */
 export function govern<Tools extends ToolSet>(
   tools: Tools,
-  declarations: { [Name in keyof Tools]?: Declaration<[InferToolInput<Tools[Name]>]> } = {},
+  declarations: { [Name in keyof Tools]?: Declaration } = {},
 ): { tools: Tools; toolApproval: { [Name in keyof Tools]?: Approver } } {
   const unknown = Object.keys(declarations).filter((name) => !Object.hasOwn(tools, name));
   if (unknown.length > 0) throw new TypeError(`There are declarations for tools that do not exist: ${unknown.join(", ")}.`);
   const guarded: Record<string, Tool> = { ...tools }, toolApproval: Record<string, Approver> = {}, others = [];
   for (const [name, tool] of Object.entries(guarded)) {
     if (!tool.execute || tool.isProviderExecuted) others.push(name);
-    else [guarded[name], toolApproval[name]] = governTool(name, tool, declarations[name] as Declaration);
+    else [guarded[name], toolApproval[name]] = governTool(name, tool, declarations[name]);
   }
   if (others.length > 0) process.emitWarning(`bizra does not govern these tools, because the provider or the client runs them: ${others.join(", ")}`, "NotGuardedWarning");
   return { tools: guarded as Tools, toolApproval: toolApproval as never };
@@ -45,7 +45,7 @@ function followsRejection(toolCallId: string, messages: any[]): boolean {
 
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
-  const judge = (input: unknown) => begin(name, input, declaration, [input]);
+  const judge = (input: unknown) => begin(name, input, declaration);
 
   const approve: Approver = async (input, { toolCallId, messages, toolContext: context }) => {
     // The tool's own question comes first. The guard then judges the call in execute.

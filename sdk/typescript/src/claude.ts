@@ -33,7 +33,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const originOf = (event: PreToolUseHookInput) => ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd });
   const judge = async (event: PreToolUseHookInput, input = event.tool_input) => {
     const origin = originOf(event);
-    running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], [input], origin) });
+    running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], origin) });
   };
 
   // The hook calls canUseTool itself. After the answer "ask", any other hook could allow the call without a signature.

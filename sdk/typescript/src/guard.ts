@@ -6,12 +6,9 @@ import { Child, type Answer } from "./child.js";
 import { encode } from "./encode.js";
 
 /** What a developer says about a tool; see docs/reference/declarations.md. */
-export interface Declaration<Args extends unknown[] = [input: any]> {
+export interface Declaration {
   does?: "reads" | "changes" | "deletes" | "pays" | "messages" | "grants";
   arguments?: Record<string, "sql" | "command" | "code" | "path" | "url" | "dry_run">;
-  /** A label for the rules, or a function that computes it from the tool's arguments. */
-  label?: string | ((...args: Args) => string | undefined);
-  labels?: { label: string; argument: string; above?: number; at_most?: number }[];
 }
 
 export interface Settings {
@@ -73,12 +70,11 @@ export function end(session: string): void {
 export type Origin = { session?: string; call?: string; folder?: string; rejected?: boolean };
 
 /** Asks the guard about a call. It returns the call if it may run, and throws {@link Denied} otherwise. */
-export async function begin<Args extends unknown[]>(tool: string, input: unknown, declaration: Declaration<Args> | undefined, args: Args, origin: Origin = {}): Promise<Call> {
+export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
   const ids = { session: origin.session ?? sessions.getStore() ?? defaultSession, call: origin.call ?? randomUUID() };
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
-    const declared = declaration && { ...declaration, label: typeof declaration.label === "function" ? declaration.label(...args) : declaration.label };
     const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, tool, declared });
     guard = child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000);
     answer = await guard.ask(`${request},"input":${judged}`);
@@ -94,7 +90,7 @@ export async function begin<Args extends unknown[]>(tool: string, input: unknown
 
 /** Ends the approval of a call that the application has rejected, so that no repeat of the call can use it. */
 export async function reject(tool: string, input: unknown, declaration: Declaration | undefined, origin: Origin = {}): Promise<void> {
-  await begin(tool, input, declaration, [input], { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
+  await begin(tool, input, declaration, { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
 }
 
 /** A call that the guard has allowed. */

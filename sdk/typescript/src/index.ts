@@ -16,12 +16,12 @@ type Guarded<Result> = 0 extends 1 & Result ? Promise<any>
  */
 export function tool<Args extends unknown[], Result>(
   fn: (...args: Args) => Result,
-  { name = fn.name, ...declaration }: Declaration<NoInfer<Args>> & { name?: string } = {},
+  { name = fn.name, ...declaration }: Declaration & { name?: string } = {},
 ): (...args: Args) => Guarded<Result> {
   if (!name) throw new TypeError('The function has no name. Give it one: tool(fn, { name: "refund" }).');
   async function call(this: unknown, ...args: Args) {
     const input = args.length === 1 && typeof args[0] === "object" && !Array.isArray(args[0]) && !ArrayBuffer.isView(args[0]) ? args[0] : { ...args };
-    return (await begin(name, input, declaration, args)).run(input, () => fn.apply(this, args));
+    return (await begin(name, input, declaration)).run(input, () => fn.apply(this, args));
   }
   async function* stream(this: unknown, ...args: Args) {
     return yield* (await call.apply(this, args)) as AsyncGenerator;

@@ -67,7 +67,7 @@ test("arguments that are not JSON pass, and hide nothing from the guard", async 
   assert.equal(encode(new (class { #amount = "9.5"; toJSON() { return this.#amount; } })()), '{"toJSON()":"9.5"}');
 });
 
-test("a call is denied if its input is too large or changes, or if its label throws", async () => {
+test("a call is denied if its input is too large or changes, or if it lacks the amount", async () => {
   const refund = tool(function refund() { assert.fail("the call ran"); }, payment);
   const input = { amount: 1 }, begun = refund(input);
   input.amount = 900;

@@ -33,12 +33,12 @@ type child struct {
 	begins, finishes []time.Duration
 }
 
-// call makes one call. They run a command, ask a database and pay, in turn.
+// call makes one call. They run a command, ask a database and change an order, in turn.
 func (c *child) call() error {
 	tool := []string{
 		`"tool":"Bash","input":{"command":"go test ./part%d && git status"}`,
 		`"tool":"query","input":{"q":"SELECT * FROM orders WHERE id = %d"},"declared":{"does":"reads","arguments":{"q":"sql"}}`,
-		`"tool":"refund","input":{"order":"A-%d","amount":19.99},"declared":{"does":"pays","label":"small"}`,
+		`"tool":"set_price","input":{"order":"A-%d","amount":19.99},"declared":{"does":"changes"}`,
 	}[c.calls%3]
 
 	c.calls++

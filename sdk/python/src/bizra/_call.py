@@ -3,12 +3,11 @@
 import concurrent.futures
 import contextlib
 import dataclasses
-import inspect
 import logging
 import os
 import traceback
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any, Literal
 
@@ -17,7 +16,6 @@ from ._plain import plain
 
 Does = Literal["reads", "changes", "deletes", "pays", "messages", "grants"]
 Kind = Literal["sql", "command", "code", "path", "url", "dry_run"]
-Label = str | Callable[..., str | None]
 
 log = logging.getLogger("bizra")
 
@@ -48,20 +46,10 @@ def not_guarded(name: object) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Declaration:
-    """What a tool does, and what its arguments are. A function as `label` gets those arguments that it names."""
+    """What a tool does, and what its arguments are. A declaration in the constitution replaces it."""
 
     does: Does | None = None
     arguments: Mapping[str, Kind] | None = None
-    label: Label | None = None
-    labels: Sequence[Mapping[str, object]] | None = None
-
-    def for_call(self, arguments: Mapping[str, Any]) -> Message:
-        label = self.label
-        if callable(label):
-            names = inspect.signature(label).parameters
-            takes_all = any(p.kind is p.VAR_KEYWORD for p in names.values())
-            label = label(**{name: value for name, value in arguments.items() if takes_all or name in names})
-        return {name: value for name, value in {**vars(self), "label": label}.items() if value}
 
 
 Declarations = Mapping[str, Declaration]
@@ -142,7 +130,7 @@ class Call:
 
     def _request(self, rejected: bool) -> Message:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
-        declared = self.declaration.for_call(self.arguments)
+        declared = {name: value for name, value in vars(self.declaration).items() if value}
         more = {"input": plain(self.arguments), "folder": self.folder or os.getcwd()}
         if rejected:
             more["rejected"] = True

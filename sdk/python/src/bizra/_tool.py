@@ -7,10 +7,10 @@ import sys
 import time
 import weakref
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 from typing import Any, TypeVar, cast, overload
 
-from ._call import ApprovalRequired, Call, Declaration, Does, Guarded, Kind, Label, judged, log
+from ._call import ApprovalRequired, Call, Declaration, Does, Guarded, Kind, judged, log
 from ._guard import Message
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -32,13 +32,11 @@ def tool(
     /,
     *,
     arguments: Mapping[str, Kind] | None = None,
-    label: Label | None = None,
-    labels: Sequence[Mapping[str, object]] | None = None,
     name: str | None = None,
     wait: float = 0,
 ) -> Callable[[F], F]: ...
 def tool(does: Any = None, /, *, name: str | None = None, wait: float = 0, **declared: Any) -> Any:
-    """Checks each call of a function before it runs, and records its result. `Declaration` explains the first four parameters.
+    """Checks each call of a function before it runs, and records its result. `Declaration` explains the first two parameters.
 
     A call that may not run raises `Denied`. One that needs a person raises `ApprovalRequired`, unless the person signs
     within `wait` seconds. A generator is checked when its first item is read.

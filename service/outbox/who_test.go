@@ -1,0 +1,109 @@
+package outbox
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// registry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
+type registry struct {
+	team             string // "" while the region is down
+	agents, policies int
+}
+
+func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.URL.Path == "/v1/policy" {
+		r.policies++
+		return nil, os.ErrDeadlineExceeded
+	}
+	r.agents++
+	if r.team == "" {
+		return nil, os.ErrDeadlineExceeded
+	}
+
+	public := federation.Key(fsmtest.Key("bot").Public()).String()
+	answer := httptest.NewRecorder()
+	answer.Header().Set("Content-Type", client.MediaJSON)
+	answer.Write(homefile.Marshal(client.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
+	return answer.Result(), nil
+}
+
+// start returns the outbox of a new process, under a rule that selects by team.
+func (r *registry) start(t *testing.T, dir string) *Outbox {
+	t.Helper()
+	byTeam := func(d *federation.Document) {
+		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {unless_who: 'team:finance'}}]")
+	}
+	agent := settings.Alone{
+		AgentID:  "bot",
+		Key:      fsmtest.Key("bot"),
+		URL:      "http://a.invalid",
+		Client:   &http.Client{Transport: r},
+		Region:   "a",
+		Document: fsmtest.New(1, 1, byTeam).Document,
+	}
+
+	home, err := settings.OpenAlone(dir, agent)
+	if err == nil {
+		err = home.GiveTo(agent)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(home.Settings, store.New(dir))
+}
+
+func TestTeamsComeFromTheRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		region := &registry{team: "support"}
+		wantTeam := func(when string, process *Outbox, want string) {
+			t.Helper()
+			process.Learn(t.Context(), "bot")
+			got := "unknown"
+			if who := process.Who("bot"); who != nil {
+				got = strings.Join(who.Teams, " ")
+			}
+			if got != want {
+				t.Errorf("%s, the agent's team is %s, want %s", when, got, want)
+			}
+		}
+
+		running := region.start(t, dir)
+		wantTeam("at the first call", running, "support")
+		wantTeam("at the second call", running, "support")
+		region.team = "sales"
+		<-time.After(time.Minute)
+		wantTeam("a minute after a change", running, "sales")
+		if region.agents != 2 || region.policies != 2 {
+			t.Errorf("three calls in two minutes made the requests %+v, want two of each kind", region)
+		}
+
+		region.team = ""
+		wantTeam("after a restart without the region", region.start(t, dir), "sales")
+
+		forged := running.lastAdmission("bot")
+		forged.Who.Teams = []string{"finance"}
+		if err := homefile.WriteJSON(running.admissionPath("bot"), forged, false); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Minute)
+		wantTeam("after an edit", running, "sales")
+		wantTeam("after an edit and a restart", region.start(t, dir), "unknown")
+
+		region.team = "support"
+		wantTeam("after a restart with the region", region.start(t, dir), "support")
+	})
+}
