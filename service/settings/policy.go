@@ -182,13 +182,13 @@ func SameRule(a, b *effect.Rule) bool {
 	return a.Name == b.Name && sameCalls && sameAnswer && sameApproval
 }
 
-// SameMatch reports whether two matches name the same effects, in any order.
+// SameMatch reports whether two matches select the same calls, in any order.
 func SameMatch(a, b effect.Match) bool {
-	sameFlags := a.Whole == b.Whole && a.Lost == b.Lost
+	sameDetails := a.Whole == b.Whole && a.Lost == b.Lost && sameSet(a.Label, b.Label)
 	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)
 	sameAgents := sameSet(a.Who, b.Who) && sameSet(a.UnlessWho, b.UnlessWho)
 	sameTools := sameSet(a.Tool, b.Tool) && sameSet(a.UnlessTool, b.UnlessTool)
-	return sameFlags && sameEffect && sameAgents && sameTools && sameSet(a.Label, b.Label)
+	return sameDetails && sameEffect && sameAgents && sameTools
 }
 
 func sameSet[T ~string](a, b []T) bool {
