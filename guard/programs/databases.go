@@ -14,7 +14,8 @@ import (
 // examineSQL examines SQL statements. where is the place of the database.
 func examineSQL(sh *shell.Shell, text string, where effect.Place) {
 	if changes := sql.Changes(mark.Readable(text)); changes || sql.Writes(mark.Readable(text)) {
-		report(sh, effect.Write, effect.Data, where, changes && where == effect.Remote, sh.Get("options")+" "+sh.Subject())
+		whole := changes && where == effect.Remote
+		report(sh, effect.Write, effect.Data, where, whole, sh.Get("options")+" "+sh.Subject())
 	}
 
 	for _, loss := range sql.Losses(mark.Readable(text)) {

@@ -22,7 +22,7 @@ const (
 	timeZoneCost   = 500
 )
 
-// prices replaces CEL's costs of functions. Those count 1 if the types are known only at run time, as for all arguments.
+// prices replaces CEL's costs of functions. Those are 1 if the types are known only at run time, as in args.
 type prices struct{}
 
 // CallCost implements the estimator of CEL, which asks after each call.

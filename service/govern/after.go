@@ -106,6 +106,7 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 		// The integration did not ask first, or the machine has crashed since.
 		pending = report.ran.pending
 		tx.Log(report.ran.line)
+		report.ran.keepAsEarlier(tx, pending.Record)
 	case inputChanged:
 		pending.correct(report.ran.pending)
 		line.Ran = report.ran.line.Input

@@ -49,6 +49,16 @@ func (g *Governor) Before(ctx context.Context, call *Call) Decision {
 		return current.reject(ctx, att)
 	}
 
+	// Two calls at once must not both find that they are the first, so such a call is judged again under a lock.
+	if att.ruled.readEarlier {
+		lock, err := current.lockConversation(ctx, call.Session)
+		if err != nil {
+			return current.afterFault(ctx, att, err)
+		}
+		defer lock.Close()
+		att = current.newAttempt(att.call, began)
+	}
+
 	current.storeLateDenials(ctx)
 	decision := current.before(ctx, att)
 	decision.Rule = att.ruled.Rule
@@ -173,6 +183,7 @@ func (g *Governor) storeAttempt(tx *store.Tx, att *attempt, verdict effect.Verdi
 	}
 
 	att.pending.save(tx)
+	att.keepAsEarlier(tx, att.line.ID)
 	return outbox.CheckRoom(tx)
 }
 

@@ -113,8 +113,8 @@ func (g *Governor) falseAlarmsOf(c *Call) func(secret.Credential) bool {
 	return func(found secret.Credential) bool { return g.falseAlarms.get(g.alarmKey(c.alarmScope(), found)) != nil }
 }
 
-// judgeExcept is like [Judge.Judge], but takes false alarms for ordinary text. It lists them among the secrets.
-func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential) bool) RuleDecision {
+// judgeExcept is like [Judge.judge], but takes false alarms for ordinary text. It lists them among the secrets.
+func (j *Judge) judgeExcept(about *subject, call guard.Call, isFalseAlarm func(secret.Credential) bool) RuleDecision {
 	var secrets []secret.Credential
 	seen := map[string]bool{}
 	call.FalseAlarm = func(found secret.Credential) bool {
@@ -125,7 +125,7 @@ func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential
 		return isFalseAlarm(found)
 	}
 
-	judged := j.Judge(call)
+	judged := j.judge(about, call)
 	judged.secrets = secrets
 	return judged
 }
@@ -139,13 +139,14 @@ func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []sec
 	}
 
 	judge, _ := g.liveJudge() // [Governor.judge] reports the error
+	about := g.subjectOf(c)
 	live := liveCall(c, g.Dir)
-	if judge.judgeExcept(live, g.falseAlarmsOf(c)).Verdict != effect.Deny {
+	if judge.judgeExcept(about, live, g.falseAlarmsOf(c)).Verdict != effect.Deny {
 		return ""
 	}
 
 	// Nobody should sign for a call that stays denied.
-	if judge.judgeExcept(live, func(secret.Credential) bool { return true }).Verdict == effect.Deny {
+	if judge.judgeExcept(about, live, func(secret.Credential) bool { return true }).Verdict == effect.Deny {
 		return ""
 	}
 
@@ -155,8 +156,10 @@ func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []sec
 
 // judgeRequest is like [Judge.judgeModel], but lets false alarms pass. The text says where the other secrets are.
 // It is not in the decision, because the names of files must stay out of the ledger.
-func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (RuleDecision, string) {
-	judged := judge.judgeModel(request)
+func (g *Governor) judgeRequest(
+	ctx context.Context, judge *Judge, about *subject, request *ModelCall,
+) (RuleDecision, string) {
+	judged := judge.judgeModel(about, request)
 	if len(judged.secrets) == 0 || judged.Verdict != effect.Deny || g.Config.Mode == settings.Observe {
 		return judged, ""
 	}
@@ -167,7 +170,7 @@ func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *Mode
 
 	remaining := g.askFalseAlarms(ctx, judge, scope, g.withoutFalseAlarms(ctx, scope, judged.secrets), placeOf)
 	if remaining == "" {
-		return judge.judgeTier(request.Tier), ""
+		return judge.judgeTier(about, request.Tier), ""
 	}
 	return judged, remaining
 }
@@ -236,7 +239,8 @@ func (m *ModelCall) placesOfSecrets() map[string]string {
 func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAlarmKey, what, place string) Decision {
 	// The region checks a signature only if a rule asks for one.
 	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
-	ruled := judge.decide([]effect.Effect{claim})
+	about := g.subjectOf(&Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm})
+	ruled := judge.decide(about, []effect.Effect{claim})
 	if ruled.Verdict != effect.Ask {
 		return Decision{Verdict: effect.Deny}
 	}

@@ -210,7 +210,7 @@ func TestWhichSecretsWaitForAPerson(t *testing.T) {
 
 		h := offline(t)
 		judge := NewJudge(settings.PolicyOf(withRule(t, c.rule)))
-		judged, _ := h.judgeRequest(t.Context(), judge, promptTo(TierPool, prompt.String()))
+		judged, _ := h.judgeRequest(t.Context(), judge, &subject{}, promptTo(TierPool, prompt.String()))
 		if waiting := len(h.Approvals().WaitingCalls()); judged.Verdict != effect.Deny || waiting != c.waiting {
 			t.Errorf("%+v: got %s with %d waiting calls", c, judged.Verdict, waiting)
 		}

@@ -56,6 +56,10 @@ func answerFault(call *Call, ruled *RuleDecision, fault error) Decision {
 	case ruled.Verdict != effect.Allow:
 		warning := "bizra could not record this denial: " + why
 		return Decision{Verdict: effect.Deny, Reason: ruled.reason(), Warning: warning}
+	case ruled.earlier != nil:
+		// A rule may depend on what the conversation has read.
+		reason := "bizra cannot record this call, and a rule needs all calls of a conversation: " + why
+		return Decision{Verdict: effect.Deny, Reason: reason + ". Tell the user.", Warning: reason}
 	case onlyReads(call, ruled):
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + why}
 	}

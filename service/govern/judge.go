@@ -2,7 +2,9 @@ package govern
 
 import (
 	"cmp"
+	"errors"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
@@ -12,98 +14,93 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/condition"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
 // Judge decides about tool calls by a policy. It is safe for concurrent use.
 type Judge struct {
-	guard  *guard.Guard
-	rules  []effect.Rule
-	hash   string
-	tools  effect.Declarations
-	limits budget.Limits
-	floor  *Judge // for [Policy.Floor]; may be nil
+	policy       *settings.Policy
+	guard        *guard.Guard // with the labels of the federation and the region
+	conditions   *condition.Cache
+	tools        effect.Declarations
+	limits       budget.Limits
+	needsEarlier bool
 }
 
 // NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is
 // committed, where a link leads, or what a script does. If the project's folder does not exist, it decides by the call
 // alone.
 func NewJudge(p *settings.Policy) *Judge {
-	j := &Judge{
-		guard:  guard.New(guard.Config{Labels: p.Labels, ReadFiles: true}),
-		rules:  p.Rules,
-		hash:   p.Hash,
-		tools:  p.Tools,
-		limits: p.Limits(),
+	return &Judge{
+		policy:       p,
+		guard:        newGuard(p.Labels),
+		conditions:   condition.NewCache(),
+		tools:        p.Tools,
+		limits:       p.Limits(),
+		needsEarlier: needsEarlier(p),
 	}
-	if p.Floor != nil {
-		j.floor = NewJudge(p.Floor)
-	}
-	return j
+}
+
+func newGuard(labels map[string][]string) *guard.Guard {
+	return guard.New(guard.Config{Labels: labels, ReadFiles: true})
 }
 
 // RuleDecision is the decision about a tool call, with its reason.
 type RuleDecision struct {
 	Verdict effect.Verdict
-	Rule    string          // name of the rule that decided; "" if none did
-	Message string          // message of the rule
-	Part    string          // part of the call that the rule matched
-	Main    *effect.Effect  // effect that the rule matched, otherwise the most severe one; nil without effects
-	Effects []effect.Effect // all effects, as the proof has them
-	Policy  string          // hash of the constitution that decided
+	Rule    string         // name of the rule that decided; "" if none did
+	Message string         // message of the rule, followed by Problem; may be ""
+	Problem string         // a sentence, if the rule applies because its condition or its limit failed
+	Part    string         // part of the call that the rule matched
+	Main    *effect.Effect // effect that the rule matched, otherwise the most severe one; nil without effects
+	Policy  string         // hash of the constitution that decided
+	Asking  []*effect.Rule // of all layers; an approval must satisfy each
+
+	// These come from the rules of the federation and the region alone, so they may go into a proof.
+	Shared  effect.Verdict // what the region will say, if the call is within its limits
+	Effects []effect.Effect
+	Cleared []string         // ids of the conditions that are false, sorted
+	Amounts map[string]int64 // the arguments that Counted adds up, in millionths
+	Counted []*effect.Rule   // toward whose limits the call counts
+	Trials  []*effect.Rule   // on trial, which would have denied or asked
 
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
 
+	earlier     *store.EarlierCall // nil unless a rule needs it
+	readEarlier bool               // a condition has read the earlier calls
+
 	secrets []secret.Credential // that a person could declare false alarms; nil if there are too many to list
 }
 
-// Judge decides about a tool call.
+// Judge decides about a tool call of an unknown agent, without a context or earlier calls.
 func (j *Judge) Judge(c guard.Call) RuleDecision {
-	got := j.byOwnRules(c)
-	if j.floor != nil {
-		if least := j.floor.Judge(c); least.Verdict.Stricter(got.Verdict) {
-			return least
+	args, _ := ParseInput(homefile.Marshal(c.Input)) // they were decoded from JSON
+	return j.judge(&subject{Facts: condition.Facts{Tool: c.Tool, Args: args, Now: time.Now()}, project: c.Project}, c)
+}
+
+// judge decides about a tool call.
+func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
+	about.Programs = sync.OnceValues(func() ([]string, error) {
+		names, complete := j.guard.Programs(call)
+		if !complete {
+			return nil, errors.New("it is not clear which programs the call runs: write their names out")
 		}
-	}
-	return got
+		return names, nil
+	})
+	return j.byAllLayers(about, func(g *guard.Guard) []guard.Finding { return g.Examine(call) })
 }
 
-func (j *Judge) byOwnRules(call guard.Call) RuleDecision {
-	findings := j.guard.Examine(call)
-	all := make([]effect.Effect, len(findings))
-	for i, finding := range findings {
-		all[i] = finding.Effect
+// decide decides about work whose effects need no guard.
+func (j *Judge) decide(about *subject, effects []effect.Effect) RuleDecision {
+	findings := make([]guard.Finding, len(effects))
+	for i := range effects {
+		findings[i].Effect = effects[i]
 	}
-
-	ruled := RuleDecision{Verdict: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
-	if len(all) > 0 {
-		ruled.Main = &all[0]
-	}
-
-	// A proof has room for a limited number of effects, and the region decides by those. So if they lead to a
-	// stricter decision, use that one.
-	match := effect.Decide(j.rules, effect.Call{Effects: all})
-	if inProof := effect.Decide(j.rules, effect.Call{Effects: ruled.Effects}); inProof.Verdict.Stricter(match.Verdict) {
-		ruled.setRule(&j.rules[inProof.Rule])
-		return ruled
-	}
-
-	if match.Rule >= 0 {
-		finding := findings[match.Effect]
-		ruled.setRule(&j.rules[match.Rule])
-		ruled.Message = cmp.Or(finding.Advice, ruled.Message)
-		ruled.Part = finding.Part
-		ruled.Main = &all[match.Effect]
-	}
-	return ruled
-}
-
-func (j *RuleDecision) setRule(rule *effect.Rule) {
-	j.Verdict = rule.Decision
-	j.Rule = rule.Name
-	j.Message = rule.Message
+	return j.byAllLayers(about, func(*guard.Guard) []guard.Finding { return findings })
 }
 
 // Machine describes where a call was made. The zero value is this machine and this user, as the hook sees them.
@@ -112,11 +109,35 @@ type Machine struct {
 	Own     string    // the governor's home; with "", the guard knows only ~/.bizra
 	Project string    // the project's root; with "", it is looked up on the disk
 	View    disk.View // differences from the disk
+
+	Who     *effect.Who             // with nil, every rule that names agents applies
+	Now     time.Time               // zero is the present
+	Earlier []condition.EarlierCall // see [Judge.AsEarlier]
+
+	// Fits reports whether a rule's limit has room for an amount. It may be asked several times about one call, so it
+	// must not count: see [RuleDecision.Counted]. With nil, nothing is used yet.
+	Fits func(rule *effect.Rule, millionths int64) bool
 }
 
 // JudgeCall decides about a call as the hook does. It records nothing.
 func (j *Judge) JudgeCall(c *Call, m Machine) RuleDecision {
-	return j.Judge(m.call(withDeclaration(j.tools, c)))
+	call := m.call(withDeclaration(j.tools, c))
+	facts := c.facts(cmp.Or(m.Now, time.Now()), func() ([]condition.EarlierCall, error) { return m.Earlier, nil })
+	return j.judge(&subject{Facts: facts, who: m.Who, project: call.Project, fits: m.Fits}, call)
+}
+
+func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
+	return condition.Facts{Tool: c.Tool, Args: c.Input, Context: c.Context, Now: now, Earlier: earlier}
+}
+
+// subjectOf returns what the rules know about a call that an agent makes now.
+func (g *Governor) subjectOf(call *Call) *subject {
+	about := &subject{who: g.Outbox().Who(g.AgentID(call.Agent)), project: settings.ProjectOf(call.Folder)}
+	about.Facts = call.facts(time.Now(), sync.OnceValues(func() ([]condition.EarlierCall, error) {
+		about.readEarlier = true
+		return g.earlierThan(call)
+	}))
+	return about
 }
 
 // call returns what the guard needs to know about a call.
@@ -158,12 +179,15 @@ func (j *Judge) CheckCommand(command, folder, own string) RuleDecision {
 func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecision) {
 	judge, err := g.liveJudge()
 	live := liveCall(call, g.Dir)
-	ruled := judge.judgeExcept(live, g.falseAlarmsOf(call))
+	ruled := judge.judgeExcept(g.subjectOf(call), live, g.falseAlarmsOf(call))
 
 	shown, private := withoutMemories(call.Tool, live.Input)
 	if private {
 		ruled.private = true
 		ruled.withholdMemories()
+	}
+	if judge.needsEarlier {
+		ruled.earlier = g.newEarlier(judge, call, at, private)
 	}
 
 	line := newLine(call, &ruled, at)

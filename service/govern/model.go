@@ -129,7 +129,7 @@ func (g *Governor) beforeModel(ctx context.Context, att *attempt, request *Model
 	}
 
 	judge, _ := g.liveJudge() // `bizra status` reports the error
-	ruled, advice := g.judgeRequest(ctx, judge, request)
+	ruled, advice := g.judgeRequest(ctx, judge, g.subjectOf(att.call), request)
 	att.ruled = &ruled
 	g.describeModelCall(att, request)
 
@@ -243,13 +243,13 @@ func (m *ModelCall) asCall() (*Call, error) {
 }
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
-func (j *Judge) judgeTier(tier string) RuleDecision {
+func (j *Judge) judgeTier(about *subject, tier string) RuleDecision {
 	label := effect.Labels("model-" + tier)
 	sent := effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Local, Labels: label}
 	if tier == TierPool {
 		sent.Where = effect.Remote
 	}
-	got := j.decide([]effect.Effect{sent})
+	got := j.decide(about, []effect.Effect{sent})
 	if got.Verdict != effect.Allow {
 		got.Part = "a request to the tier " + tier
 	}
@@ -257,16 +257,16 @@ func (j *Judge) judgeTier(tier string) RuleDecision {
 }
 
 // judgeModel decides about a request. It also sends a secret, if it has one and a rule is against that.
-func (j *Judge) judgeModel(request *ModelCall) RuleDecision {
-	ruled := j.judgeTier(request.Tier)
+func (j *Judge) judgeModel(about *subject, request *ModelCall) RuleDecision {
+	ruled := j.judgeTier(about, request.Tier)
 	sent := ruled.Effects[0]
 	leaked := sent
 	leaked.What = effect.Secret
-	if ruled.Verdict == effect.Deny || j.decide([]effect.Effect{leaked}).Verdict == effect.Allow {
+	if ruled.Verdict == effect.Deny || j.decide(about, []effect.Effect{leaked}).Verdict == effect.Allow {
 		return ruled
 	}
 	if found, complete := secret.InJSON(request.Request); len(found) > 0 {
-		ruled = j.decide([]effect.Effect{sent, leaked})
+		ruled = j.decide(about, []effect.Effect{sent, leaked})
 		ruled.Part = "a request with a secret (" + found[0].Kind + ") to the tier " + request.Tier
 		ruled.Message += " Each request repeats the conversation, so remove the secret from it, or start a new one."
 		if complete {
@@ -274,22 +274,6 @@ func (j *Judge) judgeModel(request *ModelCall) RuleDecision {
 		}
 	}
 
-	return ruled
-}
-
-// decide applies the rules to effects that are sorted and distinct.
-func (j *Judge) decide(effects []effect.Effect) RuleDecision {
-	ruled := RuleDecision{Verdict: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
-	if match := effect.Decide(j.rules, effect.Call{Effects: effects}); match.Rule >= 0 {
-		ruled.setRule(&j.rules[match.Rule])
-		ruled.Main = &effects[match.Effect]
-	}
-
-	if j.floor != nil {
-		if least := j.floor.decide(effects); least.Verdict.Stricter(ruled.Verdict) {
-			return least
-		}
-	}
 	return ruled
 }
 

@@ -89,7 +89,7 @@ func TestRulesAboutTiers(t *testing.T) {
 	} {
 		judge, got := NewJudge(settings.PolicyOf(withRule(t, c.rule))), []string{}
 		for _, tier := range []string{TierEdge, TierLocal, TierPool} {
-			got = append(got, string(judge.judgeModel(promptTo(tier, c.prompt)).Verdict))
+			got = append(got, string(judge.judgeModel(&subject{}, promptTo(tier, c.prompt)).Verdict))
 		}
 		if strings.Join(got, " ") != c.want {
 			t.Errorf("with %s, %.20q gets %v, want %s", c.rule, c.prompt, got, c.want)
@@ -100,7 +100,7 @@ func TestRulesAboutTiers(t *testing.T) {
 	}
 
 	weakened := &settings.Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
-	if j := NewJudge(weakened).judgeModel(promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
+	if j := NewJudge(weakened).judgeModel(&subject{}, promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
 		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
 	}
 }

@@ -155,6 +155,7 @@ func (g *Governor) finish(
 	result.ID = pending.Record
 	tx.Log(result)
 	tx.DeletePending(pending.Key, pending.Record)
+	tx.FinishEarlier(pending.Record, result.Result, pending.Changed)
 
 	// The machine may have a new name by now. But a call that used an approval keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.

@@ -9,8 +9,10 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 )
@@ -18,8 +20,7 @@ import (
 // MemoryRequest is [approval.Manager.MemoryRequest] for a note that no rule denies. waits is true if a rule asks, and
 // nobody has approved the note yet.
 func (g *Governor) MemoryRequest(agent, folder string, note *client.Note) (_ *approval.Request, waits bool, _ error) {
-	judge, _ := g.liveJudge() // the region has the last word
-	ruled := judge.decide(memory.Effects(note.Scope))
+	ruled := g.judgeMemory(agent, folder, note)
 	if ruled.Verdict == effect.Deny {
 		return nil, false, errors.New(ruled.reason())
 	}
@@ -77,4 +78,18 @@ func pointsTo(file string) string {
 
 	path, _ = filepath.EvalSymlinks(path) // "" after an error
 	return path
+}
+
+// judgeMemory decides about storing a note. To the rules, that is the tool memory with the arguments scope and text.
+func (g *Governor) judgeMemory(agent, folder string, note *client.Note) RuleDecision {
+	call := &Call{Agent: agent, Folder: folder, Tool: effect.MemoryTool}
+	call.Input, _ = pci.FromGo(map[string]any{"scope": note.Scope, "text": note.Text}) // no region takes invalid text
+
+	about := g.subjectOf(call)
+	about.Earlier = func() ([]condition.EarlierCall, error) {
+		return nil, errors.New("a memory belongs to no conversation")
+	}
+
+	judge, _ := g.liveJudge() // the region has the last word
+	return judge.decide(about, memory.Effects(note.Scope))
 }

@@ -23,13 +23,13 @@ func (g *Governor) standingOf(att *attempt) (*approval.StandingApproval, error) 
 // covers reports whether a standing approval is for a call: no other rule matches it, and it stays in the project.
 // The call may name files of other projects only if the rule is about such files.
 func (g *Governor) covers(standing *approval.StandingApproval, call *Call) bool {
-	otherRules := g.judgeWithout(standing)
+	judge, _ := g.liveJudge() // judging the call has reported the error
 	live := liveCall(call, g.Dir)
 	live.FalseAlarm = g.falseAlarmsOf(call)
 
 	stays := true
 	looks := 0
-	unplaced := otherRules.guard.Visit(live, func(path string, runsThere bool) {
+	unplaced := judge.guard.Visit(live, func(path string, runsThere bool) {
 		looks += strings.Count(path, "/")
 		stays = stays && looks <= standingLooksMax && coversPath(standing, path, runsThere)
 	})
@@ -44,22 +44,11 @@ func (g *Governor) covers(standing *approval.StandingApproval, call *Call) bool 
 		return false
 	}
 
-	return stays && otherRules.Judge(live).Verdict == effect.Allow
-}
-
-// judgeWithout returns a judge for the rules in force, except the one that a standing approval is for.
-func (g *Governor) judgeWithout(standing *approval.StandingApproval) *Judge {
-	isApproved := func(rule effect.Rule) bool {
-		return rule.Name == standing.Rule && rule.Decision == effect.Ask &&
-			settings.SameMatch(rule.Match, standing.Match)
+	ruled := judge.judge(g.subjectOf(call), live)
+	isOther := func(rule *effect.Rule) bool {
+		return rule.Name != standing.Rule || !settings.SameMatch(rule.Match, standing.Match)
 	}
-
-	policy, _ := g.PolicyOrDefault()
-	judge := NewJudge(policy)
-	for level := judge; level != nil; level = level.floor {
-		level.rules = slices.DeleteFunc(slices.Clone(level.rules), isApproved)
-	}
-	return judge
+	return stays && ruled.Verdict != effect.Deny && !slices.ContainsFunc(ruled.Asking, isOther)
 }
 
 // coversPath reports whether a call under a standing approval may name a path, or run a program in it.

@@ -124,6 +124,7 @@ func join(tx *store.Tx, first *pendingCall, second *attempt, keys callKeys) {
 	second.call.describeTool(&first.Data.Meta)
 	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.call.Event, Effects: second.ruled.Effects}
 	first.save(tx)
+	second.keepAsEarlier(tx, first.Record)
 }
 
 // sharesApproval reports whether the region shows that the first integration has used an approval for this call, which

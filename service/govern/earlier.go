@@ -1,0 +1,106 @@
+package govern
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/service/condition"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// A condition can read the earlier tool calls of its conversation. The store keeps them only while a rule needs them.
+
+// needsEarlier reports whether a rule of a policy may read earlier calls. p may be nil.
+func needsEarlier(p *settings.Policy) bool {
+	if p == nil {
+		return false
+	}
+
+	reads := func(rule effect.Rule) bool { return condition.MayReadEarlier(rule.When.Text) }
+	byPerson := p.Person != nil && slices.ContainsFunc(p.Person.Rules, reads)
+	return byPerson || slices.ContainsFunc(p.Rules, reads) || needsEarlier(p.Floor)
+}
+
+// AsEarlier returns a call that has succeeded, as the conditions of later calls see it.
+func (j *Judge) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
+	var names []string
+	if declared := withDeclaration(j.tools, c).Declared; declared != nil {
+		names = declared.Keep
+	}
+
+	call := condition.EarlierCall{Tool: c.Tool, At: at, Done: true}
+	if kept := condition.Keep(c.Input, names); !secret.In(kept.Canonical()) {
+		call.Args = kept
+	}
+	return call
+}
+
+// newEarlier returns what the store keeps of a call if it is allowed. A private call may have the words of a memory.
+func (g *Governor) newEarlier(judge *Judge, call *Call, at time.Time, private bool) *store.EarlierCall {
+	kept := &store.EarlierCall{Key: g.earlierKey(call), Tool: call.Tool, Millis: at.UnixMilli()}
+	if args := judge.AsEarlier(call, at).Args; !private && args.Kind() == pci.ObjectKind {
+		kept.Args = args.Canonical()
+	}
+	return kept
+}
+
+// earlierKey is equal for a call, for its repeats, and for that call as another integration sees it.
+func (g *Governor) earlierKey(call *Call) string {
+	return homefile.KeyOf(call.ID + "\x00" + g.gist(call.Tool, call.Input))
+}
+
+// keepAsEarlier adds a call that may run to its conversation. record is the id under which its result will be logged.
+func (att *attempt) keepAsEarlier(tx *store.Tx, record string) {
+	if kept := att.ruled.earlier; kept != nil {
+		kept.Record = record
+		tx.AddEarlier(att.call.Session, *kept)
+	}
+}
+
+// earlierThan returns the calls of a conversation that have run or may be running.
+func (g *Governor) earlierThan(call *Call) ([]condition.EarlierCall, error) {
+	var stored []store.EarlierCall
+	var complete bool
+	if err := g.Store.View(func(tx *store.Tx) { stored, complete = tx.Earlier(call.Session) }); err != nil {
+		return nil, fmt.Errorf("read the earlier calls: %w", err)
+	}
+	if !complete {
+		return nil, fmt.Errorf("this conversation has more than %d calls, or its first ones are forgotten: "+
+			"begin a new one", store.EarlierMax)
+	}
+
+	// A repeat must get the same answer, so it does not see its own first attempt.
+	ownKey := g.earlierKey(call)
+	mayBeRepeat := call.ID != "" && call.mayRepeat()
+
+	calls := make([]condition.EarlierCall, 0, len(stored))
+	for _, other := range stored {
+		isItself := mayBeRepeat && other.Key == ownKey && other.Result == ""
+		if isItself || other.Result == store.ResultRefused || other.Result == store.ResultBlocked {
+			continue
+		}
+
+		args, _ := ParseInput([]byte(other.Args)) // null, if they are not known
+		calls = append(calls, condition.EarlierCall{
+			Tool: other.Tool,
+			At:   time.UnixMilli(other.Millis),
+			Done: other.Result == store.ResultDone,
+			Args: args,
+		})
+	}
+	return calls, nil
+}
+
+// lockConversation waits until no other decision that has read a conversation's calls is on its way to the store. The
+// conversations share 256 files.
+func (g *Governor) lockConversation(ctx context.Context, session string) (*os.File, error) {
+	return homefile.Lock(ctx, g.Path("locks", "earlier-"+homefile.KeyOf(session)[:2]), homefile.LockPoll)
+}

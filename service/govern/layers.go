@@ -1,0 +1,276 @@
+package govern
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/condition"
+	"github.com/bizra/bizra/service/settings"
+)
+
+// A call is first judged by the rules that the region applies too, and only that goes into its proof. Then each layer
+// of this machine may make the verdict stricter.
+
+// subject is what the rules know about a call, beside its effects.
+type subject struct {
+	condition.Facts
+	who     *effect.Who
+	project string                         // root folder; "" has no layer
+	fits    func(*effect.Rule, int64) bool // see [Machine.Fits]
+
+	readEarlier bool // set when a condition reads the store
+}
+
+// judgment is the work on one decision.
+type judgment struct {
+	judge   *Judge
+	about   *subject
+	examine func(*guard.Guard) []guard.Finding
+	ruled   RuleDecision
+
+	evaluations  map[costShare]*condition.Evaluation
+	holds        map[effect.Condition]bool
+	problems     map[string]string // by the name of a rule
+	projectBegan time.Time
+}
+
+// costShare names the rules that share [condition.CostMax]. Otherwise a costly rule on trial, or of another layer,
+// could make a rule apply.
+type costShare struct {
+	layer effect.Layer
+	trial bool
+}
+
+// byAllLayers decides about a call. examine returns its findings with the labels of a guard.
+func (j *Judge) byAllLayers(about *subject, examine func(*guard.Guard) []guard.Finding) RuleDecision {
+	work := &judgment{
+		judge:       j,
+		about:       about,
+		examine:     examine,
+		evaluations: map[costShare]*condition.Evaluation{},
+		holds:       map[effect.Condition]bool{},
+		problems:    map[string]string{},
+	}
+	work.applyShared()
+
+	if floor := j.policy.Floor; floor != nil {
+		before := work.ruled.Verdict
+		work.apply(floor.Rules, examine(newGuard(floor.Labels)), effect.Ask)
+		if work.ruled.Verdict != before {
+			work.ruled.Policy = floor.Hash
+		}
+	}
+	work.applyLocal(j.policy.Person, effect.Ask)
+
+	if work.ruled.Verdict != effect.Deny {
+		work.applyLocal(j.policy.ProjectLayer(about.project), effect.Deny)
+	}
+
+	work.ruled.readEarlier = about.readEarlier
+	return work.ruled
+}
+
+// applyShared applies the rules of the federation and the region.
+func (w *judgment) applyShared() {
+	rules := w.judge.policy.Rules
+	findings := w.examine(w.judge.guard)
+	ruled := &w.ruled
+	*ruled = RuleDecision{
+		Verdict:  effect.Allow,
+		Effects:  guard.Effects(findings),
+		Policy:   w.judge.policy.Hash,
+		findings: findings,
+	}
+	if len(findings) > 0 {
+		ruled.Main = &findings[0].Effect
+	}
+	w.apply(rules, findings, effect.Ask)
+
+	// A proof has room for a limited number of effects, and the region decides by those. That may be stricter.
+	inProof := w.decide(rules, ruled.Effects)
+	w.tighten(rules, &inProof, nil)
+	ruled.Shared = inProof.Verdict
+
+	for _, i := range inProof.Trials {
+		ruled.Trials = append(ruled.Trials, &rules[i])
+	}
+	for _, i := range inProof.Counted {
+		w.count(&rules[i])
+	}
+	for when, holds := range w.holds {
+		if !holds {
+			ruled.Cleared = append(ruled.Cleared, when.ID)
+		}
+	}
+	slices.Sort(ruled.Cleared)
+}
+
+// count notes that the call counts toward the limit of a rule.
+func (w *judgment) count(rule *effect.Rule) {
+	w.ruled.Counted = append(w.ruled.Counted, rule)
+
+	amount, err := w.amountFor(&rule.Above)
+	if err != nil || rule.Above.Sum == "" {
+		return
+	}
+	if w.ruled.Amounts == nil {
+		w.ruled.Amounts = map[string]int64{}
+	}
+	w.ruled.Amounts[rule.Above.Sum] = amount
+}
+
+// applyLocal applies the layer of a person or a project, which may be nil.
+func (w *judgment) applyLocal(layer *constitution.Layer, mildest effect.Verdict) {
+	if layer == nil {
+		return
+	}
+
+	addsPatterns := false
+	for _, patterns := range layer.Labels {
+		addsPatterns = addsPatterns || len(patterns) > 0
+	}
+	if !addsPatterns {
+		w.apply(layer.Rules, w.ruled.findings, mildest)
+		return
+	}
+
+	// A further pattern of a label also counts for the rules of the federation and the region.
+	all := constitution.Stack(&constitution.Layer{Labels: w.judge.policy.Labels, Rules: w.judge.policy.Rules}, layer)
+	w.apply(all.Rules, w.examine(newGuard(all.Labels)), mildest)
+}
+
+// apply applies rules to findings. It ignores a verdict below mildest.
+func (w *judgment) apply(rules []effect.Rule, findings []guard.Finding, mildest effect.Verdict) {
+	effects := make([]effect.Effect, len(findings))
+	for i := range findings {
+		effects[i] = findings[i].Effect
+	}
+
+	if decision := w.decide(rules, effects); !mildest.Stricter(decision.Verdict) {
+		w.tighten(rules, &decision, findings)
+	}
+}
+
+func (w *judgment) decide(rules []effect.Rule, effects []effect.Effect) effect.Decision {
+	call := effect.Call{Who: w.about.who, Tool: w.about.Tool, Effects: effects, Clears: w.clears, Fits: w.fits}
+	return effect.Decide(rules, call)
+}
+
+// tighten adds the rules that ask, and takes over a stricter verdict. findings is nil for the effects of a proof.
+func (w *judgment) tighten(rules []effect.Rule, decision *effect.Decision, findings []guard.Finding) {
+	ruled := &w.ruled
+	for _, i := range decision.Asking {
+		isSame := func(other *effect.Rule) bool { return settings.SameRule(other, &rules[i]) }
+		if !slices.ContainsFunc(ruled.Asking, isSame) {
+			ruled.Asking = append(ruled.Asking, &rules[i])
+		}
+	}
+	if !decision.Verdict.Stricter(ruled.Verdict) {
+		return
+	}
+
+	rule := &rules[decision.Rule]
+	ruled.Verdict = rule.Decision
+	ruled.Rule = rule.Name
+	ruled.Problem = w.problems[rule.Name]
+	ruled.Part = ""
+
+	message := rule.Message
+	if decision.Effect >= 0 && findings != nil {
+		finding := &findings[decision.Effect]
+		ruled.Part = finding.Part
+		ruled.Main = &finding.Effect
+		message = cmp.Or(finding.Advice, message)
+	}
+	ruled.Message = strings.TrimSpace(message + " " + ruled.Problem)
+}
+
+// clears evaluates the condition of a rule, once for a call.
+func (w *judgment) clears(rule *effect.Rule) bool {
+	if holds, known := w.holds[rule.When]; known {
+		return !holds
+	}
+
+	holds, err := w.evaluate(rule)
+	w.holds[rule.When] = holds
+	if err != nil {
+		// The error is quoted, because it may repeat the words of a model or of a project's file.
+		shown := calltext.OneLine(secret.Mask(err.Error()), partShownMax)
+		w.problems[rule.Name] = fmt.Sprintf("The rule applies because its condition failed: `%s`.",
+			strings.ReplaceAll(shown, "`", "'"))
+	}
+	return !holds
+}
+
+// projectTimeMax limits the time for a project's conditions. Compiling them is not part of their cost, and an agent CLI
+// may go on if the answer takes too long.
+const projectTimeMax = 2 * time.Second
+
+func (w *judgment) evaluate(rule *effect.Rule) (holds bool, err error) {
+	layer, _ := effect.SplitName(rule.Name)
+	share := costShare{layer: layer, trial: rule.Trial}
+	ofProject := layer == effect.ProjectLayer
+
+	if w.evaluations[share] == nil {
+		facts := &w.about.Facts
+		if ofProject {
+			facts = factsForProject(facts)
+			w.projectBegan = time.Now()
+		}
+		w.evaluations[share] = w.judge.conditions.Begin(facts)
+	}
+
+	if ofProject && time.Since(w.projectBegan) > projectTimeMax {
+		return true, errors.New("the project's conditions take too long")
+	}
+	return w.evaluations[share].Holds(rule.When.Text)
+}
+
+// factsForProject leaves only the call itself. Otherwise denials could tell a hostile project the rest, bit by bit.
+func factsForProject(all *condition.Facts) *condition.Facts {
+	hidden := func() ([]condition.EarlierCall, error) {
+		return nil, errors.New("a project's rule cannot read earlier calls")
+	}
+	return &condition.Facts{Tool: all.Tool, Args: all.Args, Now: all.Now, Programs: all.Programs, Earlier: hidden}
+}
+
+// fits reports whether the call can be within a rule's limit. Only the region knows how much of that is used.
+func (w *judgment) fits(rule *effect.Rule) bool {
+	limit := &rule.Above
+	amount, err := w.amountFor(limit)
+	switch {
+	case err != nil:
+		w.problems[rule.Name] = fmt.Sprintf("The rule applies because it cannot count this call: %v.", err)
+	case amount > limit.Most:
+		w.problems[rule.Name] = fmt.Sprintf("This call alone is above the limit of %s per %s.",
+			effect.FormatAmount(limit.Most), limit.Per)
+	case !w.judge.regionCounts(rule):
+		w.problems[rule.Name] = "The rule applies because the region no longer keeps its limit."
+	default:
+		return w.about.fits == nil || w.about.fits(rule, amount)
+	}
+	return false
+}
+
+// amountFor returns what the call counts toward a limit, in millionths.
+func (w *judgment) amountFor(limit *effect.Limit) (int64, error) {
+	if limit.Sum == "" {
+		return effect.AmountUnit, nil
+	}
+	return condition.Amount(w.about.Args, limit.Sum)
+}
+
+// regionCounts is false for a limit that only [settings.Policy.Floor] has.
+func (j *Judge) regionCounts(rule *effect.Rule) bool {
+	isSame := func(other effect.Rule) bool { return settings.SameRule(&other, rule) }
+	return j.policy.Floor == nil || slices.ContainsFunc(j.policy.Rules, isSame)
+}
