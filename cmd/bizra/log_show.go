@@ -258,6 +258,7 @@ func (s *shownCall) writeApproval(line lineFunc) {
 	switch {
 	case s.Decision == client.CallRejected:
 		line("approval", "rejected by %s", cmp.Or(s.ApprovedBy, s.Approver, "a person"))
+		line("reason", "%s", s.Reason)
 	case s.Decision == client.CallExpired:
 		line("approval", "none: nobody decided in time")
 	case s.Approver == store.ApprovalClick:
@@ -273,8 +274,8 @@ func (s *shownCall) writeApproval(line lineFunc) {
 		line("approval", "signed by %s", s.Approver)
 	case s.Approve != "":
 		line("approval", "none yet: bizra approve %s", s.Approve)
-	case s.Decision == client.CallAsked && s.Record != nil:
-		line("approval", "this attempt repeats a call that waited: `bizra log show %s`", s.Record.Waiting)
+	case s.Decision == client.CallAsked:
+		line("approval", "a later attempt of this call has the answer")
 	case s.Decision == client.CallWaiting:
 		line("approval", "none yet: the agent CLI asks its user")
 	}

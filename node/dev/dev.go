@@ -232,7 +232,9 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 // register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key,
 // and the region's operator registers the agent and grants credits to its owner. An empty id means the key's default
 // id.
-func (f *Federation) register(ctx context.Context, region, id, owner, file string) (client.Sender, error) {
+func (f *Federation) register(
+	ctx context.Context, region, id, owner, file string, teams ...string,
+) (client.Sender, error) {
 	key, err := openKey(filepath.Join(f.Dir, file))
 	if err != nil {
 		return client.Sender{}, err
@@ -253,6 +255,7 @@ func (f *Federation) register(ctx context.Context, region, id, owner, file strin
 			ID:    agent.ID(),
 			Type:  pci.AgentPAT,
 			Owner: owner,
+			Teams: teams,
 			Key:   key.Public(),
 		}).Submit(ctx, c, client.Operator(operator))
 	}

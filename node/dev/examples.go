@@ -11,6 +11,7 @@ import (
 // example is an example agent. Each of its sessions has the same steps. It only pretends to run its tool calls.
 type example struct {
 	id, owner string
+	team      string
 	resource  string // that it holds licenses for
 	steps     []step
 }
@@ -19,13 +20,15 @@ type example struct {
 type step struct {
 	client.Action
 	took   time.Duration
-	fails  string        // reason of the call's failure; "" if it succeeds
-	branch string        // "" is the main line; the first step of a branch creates it
-	as     client.Sender // scores that it claims in place of the defaults
-	forged bool          // it is changed after it was signed
-	skips  bool          // it leaves out the states on the way to computing
-	model  string        // that it pretends to ask; "" for none
+	fails  string         // reason of the call's failure; "" if it succeeds
+	branch string         // "" is the main line; the first step of a branch creates it
+	as     client.Sender  // scores that it claims in place of the defaults
+	forged bool           // it is changed after it was signed
+	skips  bool           // it leaves out the states on the way to computing
+	model  string         // that it pretends to ask; "" for none
+	claims map[string]any // further fields of its data, which a governor would add for the rules
 
+	remember string // text of a memory to store
 	merge    string // branch to merge into the main line
 	rollback string // reason to go back to the last success
 	price    int64  // credits to declare for a license
@@ -82,7 +85,7 @@ func examples() []example {
 
 	const ms = time.Millisecond
 	return []example{
-		{"builder", "acme", "cpu", []step{
+		{"builder", "acme", "engineering", "cpu", []step{
 			{price: 20},
 			{
 				Action: shell("read_source", "cat cart.go", "Read the code of the cart", effect.Read, effect.Files),
@@ -111,6 +114,7 @@ func examples() []example {
 				fails: "TestCheckout found a deadlock",
 			},
 			{rollback: "The lock made it worse"},
+			{remember: "A lock around the cart deadlocks in TestCheckout. Use an atomic counter."},
 			{Action: cleanUp, refused: pci.RejectFateViolation},
 			{
 				Action: shell("edit_source", "patch cart.go atomic.diff", "Use an atomic counter", effect.Write,
@@ -135,7 +139,7 @@ func examples() []example {
 				took: 90 * ms,
 			},
 		}},
-		{"trainer", "globex", "gpu", []step{
+		{"trainer", "globex", "engineering", "gpu", []step{
 			{price: 24},
 			{
 				Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week",
@@ -175,7 +179,7 @@ func examples() []example {
 			},
 			{price: 18},
 		}},
-		{"planner", "initech", "cpu", []step{
+		{"planner", "initech", "travel", "cpu", []step{
 			{price: 15},
 			{
 				Action: read("find_hotel", "Lisbon, two nights", "Find a room near the conference", "analyze", 900),
@@ -205,7 +209,7 @@ func examples() []example {
 			},
 			{price: 12, buyFrom: "hooli"},
 		}},
-		{"scraper", "hooli", "cpu", []step{
+		{"scraper", "hooli", "research", "cpu", []step{
 			{price: 17},
 			{Action: read("list_shops", "shops.csv", "List the shops to visit", "analyze", 400), took: 200 * ms},
 			{
@@ -237,5 +241,6 @@ func examples() []example {
 				model:  "example-small",
 			},
 		}},
+		supportExample(),
 	}
 }

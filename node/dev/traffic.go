@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/join"
@@ -109,7 +110,11 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 
 func (f *Federation) runExample(ctx context.Context, region string, e example, pause time.Duration) error {
 	id := "example-" + e.id
-	agent, err := f.register(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region))
+	agent, err := f.register(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region), e.team)
+	if err == nil && e.team == supportTeam {
+		err = f.addExampleRules(ctx, region)
+	}
+
 	for each := pause / firstSessionHaste; err == nil; each = pause {
 		err = e.runSession(ctx, f.clients[region], agent, func(step, error) error {
 			return periodic.Sleep(ctx, periodic.Vary(each))
@@ -175,6 +180,14 @@ func (w *worker) take(ctx context.Context, planned step) error {
 	switch {
 	case planned.price > 0:
 		return w.trade(ctx, planned)
+	case planned.remember != "":
+		author := w.agent
+		author.Mask = secret.Mask
+		_, err := w.client.Remember(ctx, client.Note{Scope: "person", Text: planned.remember}, author)
+		if _, waits := errors.AsType[*client.ApprovalError](err); waits { // under a rule that the user has added
+			return nil
+		}
+		return err
 	case planned.merge != "":
 		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[planned.merge].Head}})
 	case planned.rollback != "":
@@ -218,6 +231,9 @@ func (w *worker) take(ctx context.Context, planned step) error {
 		"input":          map[string]any{"took_ms": took.Milliseconds()},
 		"meta":           meta,
 	}
+	if planned.model != "" {
+		result["spent"] = map[string]any{"tokens": planned.Tokens, "cost": planned.Tokens * tokenMicrodollars}
+	}
 	if planned.fails != "" {
 		result["to"] = "failed"
 		result["observation"] = 0
@@ -245,6 +261,15 @@ func (w *worker) move(ctx context.Context, s step, to session.State) error {
 	}
 	p, err := s.Transition(w.session, to, via...)
 	if err != nil {
+		return err
+	}
+
+	data := map[string]any{}
+	maps.Copy(data, s.claims)
+	for _, field := range p.Data.Fields() {
+		data[field.Name] = field.Value
+	}
+	if p.Data, err = pci.FromGo(data); err != nil {
 		return err
 	}
 	return w.submit(ctx, s, p)

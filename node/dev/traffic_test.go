@@ -31,8 +31,11 @@ func TestExamples(t *testing.T) {
 	defer c.Close()
 
 	f := &Federation{Config: Config{Dir: dir}, clients: map[string]*client.Client{"a": c}}
+	if err := f.addExampleRules(t.Context(), "a"); err != nil {
+		t.Fatal(err)
+	}
 	for _, e := range examples() {
-		agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key")
+		agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
 		for i := range e.steps {
 			e.steps[i].took = 0
 		}

@@ -78,6 +78,7 @@ type Call struct {
 	// These texts can be erased, so no index has them. A client adds them from the call's entry.
 	Arguments   string `json:"arguments,omitempty"` // JSON; only of a call without a command
 	Description string `json:"description,omitempty"`
+	Reason      string `json:"reason,omitempty"` // of its rejection
 
 	Trials []string `json:"trials,omitempty"` // the rules on trial that would have denied the call, or asked
 
@@ -90,10 +91,11 @@ type Call struct {
 	Approver string `json:"approver,omitempty"`
 	// ApprovedBy is the person whose key signed the approval or the rejection, such as "ada@laptop".
 	ApprovedBy string `json:"approved_by,omitempty"`
-	Standing   bool   `json:"standing,omitempty"` // that person approved the rule for the whole project, not this call
-	Approve    string `json:"approve,omitempty"`  // argument for `bizra approve`, if the call waits
-	Request    string `json:"request,omitempty"`  // id of the call, if it asked the region's approvers
-	Expires    string `json:"expires,omitempty"`  // when its wait ends
+	Standing   bool   `json:"standing,omitempty"`  // that person approved the rule for the whole project, not this call
+	Approve    string `json:"approve,omitempty"`   // argument for `bizra approve`, if the call waits
+	Request    string `json:"request,omitempty"`   // id of the call, if it asked the region's approvers
+	Expires    string `json:"expires,omitempty"`   // when its wait ends
+	Rejection  int64  `json:"rejection,omitempty"` // index of the entry with which a person rejected it
 
 	Result     string `json:"result,omitempty"` // done, failed, refused, blocked or unknown; empty while there is none
 	TookMillis int64  `json:"took_ms,omitempty"`

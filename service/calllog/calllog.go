@@ -92,6 +92,7 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 		Rule:      line.Rule,
 		Message:   line.Message,
 		Part:      line.Part,
+		Request:   line.Awaits,
 		Inference: line.Model,
 		Audit:     line.Audit,
 	}
@@ -179,8 +180,6 @@ func decision(call *client.Call, line *store.LogLine) string {
 		return client.CallApproved
 	case line.Decision == effect.Allow:
 		return client.CallAllowed
-	case line.Waiting != "" && line.Waiting != line.ID: // the first attempt waits
-		return client.CallAsked
 	case line.Decision == effect.Ask:
 		return client.CallWaiting
 	case line.Decision == effect.Deny:

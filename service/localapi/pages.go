@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/page"
@@ -32,6 +33,7 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 		Region:      g.Connect(region),
 		Calls:       checkedCalls{calls},
 		Approvals:   pageApprovals{g, region.UserAgent},
+		OwnRules:    func() []effect.Rule { return personRules(g) },
 		Backends:    backendsOf(g),
 		Memories:    memory.OfPerson(g, ""),
 		Unreachable: "Run `bizra up`, or `bizra status` to see why.",
@@ -40,6 +42,15 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 		cfg.Document = format.Path(dir.Path(userdir.Region, home.FileDocument))
 	}
 	return cfg
+}
+
+// personRules returns the person's layer as it is now. `bizra doctor` reports why it cannot be read.
+func personRules(g *govern.Governor) []effect.Rule {
+	policy, err := g.Current().Policy()
+	if err != nil || policy.Person == nil {
+		return nil
+	}
+	return policy.Person.Rules
 }
 
 // backendsOf returns a value for [page.Config.Backends]. An open page is made again and again, so it reuses the result

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 17               // version of the tables; an index with another one is rebuilt
+	formVersion   = 18               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -53,7 +53,9 @@ CREATE TABLE calls (
 	record   TEXT,                -- id in the log of the machine
 	line     TEXT,                -- time and id of the call in that log, until the line is joined with its proof
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
-	awaits   INTEGER              -- the same of what an approval would name, while the call waits
+	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
+	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
+	request  TEXT                 -- short id of a call that has asked
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
@@ -61,6 +63,8 @@ CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
 CREATE INDEX calls_line ON calls (line, agent, entry IS NULL) WHERE line IS NOT NULL;
 CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
+CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
+CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
 CREATE VIRTUAL TABLE words USING fts5 (facets, text, content='', contentless_delete=1, prefix='1 2');
 CREATE TABLE counts ( -- calls of five minutes
 	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,

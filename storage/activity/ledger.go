@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/internal/periodic"
@@ -266,7 +267,7 @@ func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*fsm.Entry, error) {
 // entries adds consecutive entries of the ledger.
 func (w *Writer) entries(v *fsm.View, batch []*fsm.Entry) error {
 	w.one(&w.hasLog, `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`)
-	w.owners = map[string]string{}
+	w.agents = map[string]registration{}
 
 	// Backward, so that the first result wins if several build on one head.
 	w.results = map[string]*fsm.Entry{}
@@ -317,8 +318,9 @@ func onlyEnvelopeRefused(e *fsm.Entry) bool {
 		return false
 	}
 
-	isStandIn := wire.ReadCallMeta(e.Envelope.Payload.Data).StandIn
-	return e.Outcome.Code == pci.RejectPolicyMismatch || (isStandIn && e.Outcome.Ruling == nil)
+	meta := wire.ReadCallMeta(e.Envelope.Payload.Data)
+	isStandIn := meta.StandIn && e.Outcome.Ruling == nil
+	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e, &meta)
 }
 
 func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
@@ -336,6 +338,9 @@ func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
 	case onlyEnvelopeRefused(entry):
 	case actionName == action.SessionTransition && (to == session.Computing || judged):
 		return w.call(view, entry, to)
+	case actionName == action.MemoryStore && (entry.Outcome.Ruling != nil || len(entry.Outcome.Trials) > 0):
+		// Memories have a list of their own, but what a rule decides is counted here.
+		return w.call(view, entry, session.Computing)
 	case entry.Outcome.Code != pci.Success:
 	case isResult(entry):
 		return w.result(entry)
@@ -347,19 +352,8 @@ func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
 		return w.regionCall(entry, entry.Envelope.Sender.AgentID,
 			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
 				cmp.Or(number(data, "kept"), entry.Index)))
-	case actionName == action.ApprovalEnd:
-		return w.Answer(text(data, "agent_id"), text(data, "call"), func(r *Row) {
-			if r.Entry != nil && *r.Entry < entry.Index { // the log of this machine may have a later attempt already
-				r.Decision = wire.CallDenied
-				r.Approve = ""
-			}
-		})
-	case actionName == action.ApprovalGrant:
-		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
-			r.Decision = wire.CallApproved
-			r.Approver = entry.Envelope.Sender.AgentID
-			r.ApprovedBy = cmp.Or(w.ownerOf(view, r.Approver), r.ApprovedBy)
-		})
+	case actionName == action.ApprovalEnd, actionName == action.ApprovalGrant:
+		return w.answer(view, entry)
 	}
 
 	return nil
@@ -412,21 +406,6 @@ func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 	return at
 }
 
-// ownerOf returns the owner of an agent, as an operator registered it, or "".
-func (w *Writer) ownerOf(v *fsm.View, agentID string) string {
-	owner, known := w.owners[agentID]
-	if known || agentID == "" {
-		return owner
-	}
-
-	agent, err := v.Agent(agentID)
-	if err == nil && !agent.SelfRegistered {
-		owner = agent.Owner
-	}
-	w.owners[agentID] = owner
-	return owner
-}
-
 // text returns a string field, which may be inside several objects. It returns "" if there is none.
 func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 
@@ -452,24 +431,29 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	}}
 
 	row.addClaims(data)
+	if entry.Envelope.Payload.Action == action.MemoryStore {
+		row.JudgedTool = effect.MemoryTool
+		row.Effects = memory.Effects(text(data, "scope"))
+	}
 	row.Trials = receipt.Trials
 	row.Tool = cmp.Or(row.JudgedTool, row.Tool, text(data, "operation"))
 	row.Session = cmp.Or(row.Session, text(data, "session"))
 
 	// The registered owner comes first, because the name in the proof is only the agent's claim.
-	row.Person = cmp.Or(w.ownerOf(view, row.AgentID), row.Person)
+	row.Person = cmp.Or(w.registrationOf(view, row.AgentID).owner, row.Person)
 	row.TookMillis = meta.TookMillis
 	row.Line = LineKey(meta.At, meta.Log.ID)
 	row.decide(&receipt, data, to)
 	row.addInference(entry)
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-	row.ApprovedBy = w.ownerOf(view, row.Approver)
+	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
 	row.Generation = w.generationOf(entry)
 
 	at := row.setTimes(entry, meta.At)
 	w.score(&receipt, at)
 	if row.Decision == wire.CallWaiting {
-		row.Awaits = meta.Awaits
+		row.addWait(entry, meta.Awaits)
+		row.Replicas = w.registrationOf(view, row.AgentID).replicas
 	}
 	if to == session.Computing && receipt.Code == pci.Success && row.Decision != wire.CallDenied {
 		row.Head = receipt.Head
@@ -536,7 +520,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision = wire.CallObserved
 		r.Rule = cmp.Or(r.Rule, receipt.Reason)
 	case receipt.Code != pci.Success:
-		r.setDenied(receipt, meta.Repeats != "")
+		r.setDenied(receipt)
+		r.Rule = cmp.Or(r.Rule, meta.Rule) // without a ruling, a rule of the agent's machine asks
 	case verdict == wire.VerdictDenied:
 		r.Decision = wire.CallDenied
 		r.Rule = meta.Rule
@@ -563,20 +548,38 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	}
 }
 
+// registration is what the index needs of an agent's record.
+type registration struct {
+	owner    string // as an operator registered it, or ""
+	replicas string // see [Row.Replicas]
+}
+
+// registrationOf reads an agent's record, and keeps it for the transaction.
+func (w *Writer) registrationOf(v *fsm.View, agentID string) registration {
+	found, known := w.agents[agentID]
+	if known || agentID == "" {
+		return found
+	}
+
+	agent, err := v.Agent(agentID)
+	if err == nil && !agent.SelfRegistered {
+		found.owner = agent.Owner
+		if agent.Name != "" {
+			found.replicas = agent.Owner + " " + agent.Name
+		}
+	}
+	w.agents[agentID] = found
+	return found
+}
+
 // setDenied sets the decision of a call that the region did not accept, and that did not run.
-func (r *Row) setDenied(receipt *fsm.Receipt, repeated bool) {
+func (r *Row) setDenied(receipt *fsm.Receipt) {
 	r.Decision = wire.CallDenied
 	r.Message = receipt.Message()
 
-	ruling := receipt.Ruling
-	if ruling != nil && ruling.Verdict == effect.Ask {
+	if receipt.Reason == outcome.ReasonApprovalNeeded {
 		r.Decision = wire.CallWaiting
-		// Only the first attempt counts as waiting.
-		if repeated {
-			r.Decision = wire.CallAsked
-		}
-	}
-	if ruling == nil {
+	} else if receipt.Ruling == nil {
 		r.Rule = receipt.Reason
 		r.Gate = wire.GateOf(receipt.Public(0))
 	}
@@ -649,9 +652,19 @@ func (r *Row) addProof(of *Row) {
 	r.Standing = of.Standing
 	r.JudgedTool = of.JudgedTool
 	r.Cleared = of.Cleared
+	r.Request = cmp.Or(of.Request, r.Request)
+	r.Expires = cmp.Or(of.Expires, r.Expires)
 	r.Amounts = of.Amounts
 	if of.Trials != nil {
 		r.Trials = of.Trials
+	}
+
+	// A person has answered on another machine, so only the ledger knows it.
+	unanswered := r.Decision == wire.CallWaiting || r.Decision == wire.CallExpired
+	if unanswered && of.Request != "" {
+		r.Decision = of.Decision
+		r.Granted = of.Granted
+		r.Rejection = of.Rejection
 	}
 
 	// The region refused the call for a reason that the hook did not know.

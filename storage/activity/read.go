@@ -190,11 +190,14 @@ func (j fromJSON) Scan(column any) error {
 	return json.Unmarshal([]byte(text), j.into)
 }
 
-// Get returns a call by its [wire.Call.ID]. The error matches [ErrNotFound] if there is none.
+// Get returns a call by its [wire.Call.ID], or by the short id with which it has asked.
+// The error matches [ErrNotFound] if there is none.
 func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 	where := "record = ?"
 	arg := any(id)
-	if entry, err := strconv.ParseInt(id, 10, 64); err == nil {
+	if len(id) == wire.ShortIDDigits {
+		where = "record = ?1 OR request = ?1"
+	} else if entry, err := strconv.ParseInt(id, 10, 64); err == nil {
 		where = "entry = ?"
 		arg = entry
 	}
@@ -274,6 +277,7 @@ func search[T any](
 	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 
+	x.expireDue(within)
 	rows, err := x.db.QueryContext(within, query, args...)
 	if err == nil {
 		for err == nil && rows.Next() {

@@ -29,8 +29,10 @@ type Row struct {
 	Line   string `json:"line,omitempty"`   // see [LineKey]; empty once the row has both the log's line and the proof
 	// Head is the session head on which the call's result will build; empty after the result.
 	Head string `json:"head,omitempty"`
-	// Awaits is the call id that an approval would have; empty unless the call waits for one, or to be repeated.
+	// Awaits is the call id that an approval would have; empty unless the call is open or has expired.
 	Awaits string `json:"awaits,omitempty"`
+	// Replicas is the owner and the name that the agent shares with its replicas; only set with Awaits.
+	Replicas string `json:"replicas,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"-"`                 // call id of the signed approval that this attempt used
@@ -70,8 +72,8 @@ type Writer struct {
 	// The fields below are set while the ledger is read.
 	generations fsm.Generations
 	results     map[string]*fsm.Entry // results that no call has taken, by the head that they build on
-	owners      map[string]string     // by agent
-	hasLog      bool                  // some calls are from the log of this machine, so a proof may have a row already
+	agents      map[string]registration
+	hasLog      bool // some calls are from the log of this machine, so a proof may have a row already
 }
 
 type indexed struct{ facets, text string }
@@ -224,55 +226,15 @@ func short(hash string) any {
 	return int64(binary.BigEndian.Uint64(b[:])) //nolint:gosec // any 64 bits
 }
 
-// waitingFor is how long package govern stores a waiting call.
-const waitingFor = 24 * time.Hour
-
-// Answer changes the newest call that waits for an approval, if there is one. It only considers calls of the given
-// agent, because another agent could name the same approval in its proofs. If agentID is "", it considers all agents.
-func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
-	return w.Change(w.find(`WHERE awaits = ?1 AND (?2 = '' OR agent = ?2)`, short(awaits), agentID), change)
-}
-
-// Grant marks the newest attempt that waits for an approval as approved. That attempt did not run: only a repetition
-// can.
-func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
-	return w.Answer(agentID, awaits, func(r *Row) {
-		r.Granted = true
-		change(r)
-	})
-}
-
-// endWait ends the wait of an attempt. One that a person approved does not count as stopped.
-func endWait(r *Row) {
-	r.Decision = wire.CallDenied
-	if r.Granted {
-		r.Decision = wire.CallAsked
-	}
-	r.Approve = ""
-	r.Granted = false
-}
-
-// expire stops calls that nobody approved in time.
-func (w *Writer) expire() {
-	for {
-		r := w.find(`INDEXED BY calls_awaits WHERE awaits IS NOT NULL AND ran < ?`, Number(time.Now().Add(-waitingFor)))
-		if r == nil || w.Change(r, endWait) != nil {
-			return
-		}
-	}
-}
-
 // Add adds a call that ran at the given time. If an earlier attempt waits for the same approval, or for its repetition,
 // its wait ends.
 func (w *Writer) Add(at time.Time, r *Row) error {
-	if approval := cmp.Or(r.Awaits, r.Used); approval != "" {
-		if err := w.Answer(r.AgentID, approval, endWait); err != nil {
-			return err
-		}
-	}
 	arrived, err := time.Parse(time.RFC3339, r.Recorded)
 	if err != nil { // it is from the log of this machine
 		arrived = at
+	}
+	if err := w.supersede(r, arrived); err != nil {
+		return err
 	}
 
 	if w.lastNumber == 0 {
@@ -314,7 +276,14 @@ func (w *Writer) save(r *Row) error {
 	if r.Effects == nil {
 		r.Effects = []effect.Effect{}
 	}
-	if r.Decision != wire.CallWaiting && !r.Granted {
+	if r.Decision != wire.CallWaiting {
+		r.Approve = ""
+	}
+
+	var ends any
+	if r.isOpen() && (r.Awaits != "" || r.Expires != "") {
+		ends = r.deadline().UnixMilli()
+	} else if r.Decision != wire.CallExpired {
 		r.Awaits = ""
 	}
 
@@ -323,9 +292,10 @@ func (w *Writer) save(r *Row) error {
 	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
 	w.err = cmp.Or(w.err, encoder.Encode(r))
 
-	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?)`,
+	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
+		?, nullif(?, ''))`,
 		r.Ran, r.Number, r.AgentID, r.Decision, text.String(), r.Entry, r.Record, r.Line, short(r.Head),
-		short(r.Awaits))
+		short(r.Awaits), ends, wire.ShortID(r.Request))
 	w.count(r, 1)
 	return w.err
 }

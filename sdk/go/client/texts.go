@@ -181,6 +181,8 @@ func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*Ent
 func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 	for i := range calls {
 		call := &calls[i]
+		c.addReason(ctx, call, token)
+
 		staysOnMachine := call.Host != "" && call.Request == ""
 		if call.Command != "" || call.Digest == "" || staysOnMachine {
 			continue
@@ -194,6 +196,18 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 			return
 		}
 		addSent(call, entry.Sent)
+	}
+}
+
+// addReason adds why a person has rejected a call, if the region shows that.
+func (c *Client) addReason(ctx context.Context, call *Call, token string) {
+	if call.Rejection == 0 {
+		return
+	}
+
+	entry, err := c.Entry(ctx, strconv.FormatInt(call.Rejection, 10), token)
+	if err == nil && entry.Sent != nil && !strings.HasPrefix(entry.Sent.Reason, "sha256:") {
+		call.Reason = format.Clip(entry.Sent.Reason, addedTextMax)
 	}
 }
 

@@ -34,7 +34,7 @@ func story(call *wire.Call) []string {
 	case wire.CallDenied:
 		return []string{who + " wanted to " + wanted + ". " + denial(call) + result(call), call.Message}
 	case wire.CallRejected:
-		return []string{who + " asked to " + wanted + ", and " + approver + " rejected it."}
+		return []string{who + " asked to " + wanted + ", and " + approver + " rejected it.", call.Reason}
 	case wire.CallExpired:
 		return []string{who + " asked to " + wanted + ", and nobody decided in time."}
 	case wire.CallWaiting:
@@ -42,7 +42,7 @@ func story(call *wire.Call) []string {
 	case wire.CallAsked:
 		if call.Approver == "" {
 			return []string{
-				who + " asked again to " + wanted + ". This attempt did not run. The first attempt shows the answer.",
+				who + " asked to " + wanted + ". This attempt did not run. A later one shows the answer.",
 				call.Message,
 			}
 		}

@@ -1,0 +1,88 @@
+package dev
+
+import (
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+const (
+	supportTeam = "support"
+	largeRefund = "args.amount > 100"
+)
+
+// exampleRules is the own layer of a region with example agents. It selects only their team, so the user's agents
+// are judged by the constitution alone.
+const exampleRules = `
+rules:
+  - name: support-tools
+    deny: {who: "team:support", unless_tool: [refund, "get_*", send_coupon, memory]}
+    message: Support agents may only look up orders, refund, and send coupons.
+  - name: large-refunds
+    ask: {who: "team:support", tool: refund}
+    when: ` + largeRefund + `
+    by: team:finance
+    within: 4h
+    message: Somebody in finance must approve a refund above 100.
+  - name: refunds-per-day
+    deny: {who: "team:support", tool: refund}
+    above: {sum: amount, limit: 50000, per: day}
+  - name: no-coupons
+    deny: {who: "team:support", tool: send_coupon}
+    trial: true
+    message: Coupons will come from marketing.
+`
+
+// addExampleRules puts the example rules in force, unless the region has had rules of its own.
+func (f *Federation) addExampleRules(ctx context.Context, region string) error {
+	c := f.clients[region]
+	policy, err := c.Policy(ctx)
+	if err != nil || len(policy.RegionRules) > 0 {
+		return err
+	}
+
+	layer, err := constitution.ParseLayer([]byte(exampleRules), effect.RegionLayer, nil)
+	if err != nil {
+		return err
+	}
+	replace, err := operate.ReplaceRegionRules(policy, layer)
+	if err != nil {
+		return err
+	}
+	operator, err := f.operatorKey(region)
+	if err != nil {
+		return err
+	}
+
+	_, err = replace.Submit(ctx, c, client.Operator(operator))
+	return err
+}
+
+// supportExample returns the agent that meets the example rules.
+func supportExample() example {
+	call := func(tool, description string, args map[string]any) step {
+		work := client.Action{Operation: tool, Input: args, Description: description, Effects: []effect.Effect{}}
+		return step{Action: work, took: 200 * time.Millisecond, claims: map[string]any{"tool": tool}}
+	}
+
+	const amount = 20
+	refund := call("refund", "Refund the broken mug", map[string]any{"order": "A-1042", "amount": amount})
+	refund.claims["amounts"] = map[string]any{"amount": amount * effect.AmountUnit}
+	refund.claims["cleared"] = []any{effect.NewCondition("region/large-refunds", largeRefund).ID}
+
+	export := call("export_customers", "Look for similar complaints", map[string]any{"format": "csv"})
+	export.refused = pci.RejectFateViolation
+
+	return example{id: "support", owner: "acme", team: supportTeam, steps: []step{
+		call("get_order", "Look up the customer's order", map[string]any{"order": "A-1042"}),
+		refund,
+		{remember: "Mugs break in the small box. Ask the warehouse for the padded one."},
+		call("send_coupon", "Apologize with a coupon", map[string]any{"order": "A-1042", "percent": 10}),
+		export,
+	}}
+}
