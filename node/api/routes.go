@@ -270,7 +270,7 @@ func (s *Server) activityRoutes() []route {
 			s.models).
 			or(http.StatusNotFound),
 		get(access.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
-			id("Index of the call's entry")).
+			id("Index of the call's entry, or the short id with which it asked for an approval")).
 			or(http.StatusNotFound),
 	}
 }

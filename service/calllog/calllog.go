@@ -91,6 +91,7 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 		Main:      line.Main,
 		Rule:      line.Rule,
 		Message:   line.Message,
+		Trials:    line.Trials,
 		Part:      line.Part,
 		Request:   line.Awaits,
 		Inference: line.Model,
@@ -182,6 +183,8 @@ func decision(call *client.Call, line *store.LogLine) string {
 		return client.CallAllowed
 	case line.Decision == effect.Ask:
 		return client.CallWaiting
+	case line.Decision == effect.Deny && line.At == "": // a person's answer
+		return client.CallRejected
 	case line.Decision == effect.Deny:
 		return client.CallDenied
 	case line.Result == store.ResultUnknown && call.Decision == client.CallWaiting:

@@ -202,6 +202,11 @@ func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecisio
 
 // newLine returns the first line of a call for the log, without its project and its input.
 func newLine(call *Call, ruled *RuleDecision, at time.Time) *store.LogLine {
+	var trials []string
+	for _, rule := range ruled.Trials {
+		trials = append(trials, rule.Name)
+	}
+
 	return &store.LogLine{
 		ID:           store.NewID(),
 		At:           store.TimeText(at),
@@ -220,6 +225,7 @@ func newLine(call *Call, ruled *RuleDecision, at time.Time) *store.LogLine {
 		Decision:     ruled.Verdict,
 		Rule:         ruled.Rule,
 		Message:      ruled.Message,
+		Trials:       trials,
 		Part:         ruled.Part,
 	}
 }

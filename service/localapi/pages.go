@@ -46,7 +46,12 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 
 // personRules returns the person's layer as it is now. `bizra doctor` reports why it cannot be read.
 func personRules(g *govern.Governor) []effect.Rule {
-	policy, err := g.Current().Policy()
+	current, err := g.Current()
+	if err != nil {
+		return nil
+	}
+
+	policy, err := current.Policy()
 	if err != nil || policy.Person == nil {
 		return nil
 	}

@@ -51,7 +51,8 @@ type LogLine struct {
 	Decision     effect.Verdict      `json:"decision,omitempty"`
 	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced
 	Rule         string              `json:"rule,omitempty"`
-	Part         string              `json:"part,omitempty"` // part of the call that the rule matched
+	Trials       []string            `json:"trials,omitempty"` // rules on trial that would have applied
+	Part         string              `json:"part,omitempty"`   // part of the call that the rule matched
 	Message      string              `json:"message,omitempty"`
 	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided

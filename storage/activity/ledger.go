@@ -652,6 +652,7 @@ func (r *Row) addProof(of *Row) {
 	r.Standing = of.Standing
 	r.JudgedTool = of.JudgedTool
 	r.Cleared = of.Cleared
+	r.Rejection = max(of.Rejection, r.Rejection)
 	r.Request = cmp.Or(of.Request, r.Request)
 	r.Expires = cmp.Or(of.Expires, r.Expires)
 	r.Amounts = of.Amounts
@@ -664,7 +665,6 @@ func (r *Row) addProof(of *Row) {
 	if unanswered && of.Request != "" {
 		r.Decision = of.Decision
 		r.Granted = of.Granted
-		r.Rejection = of.Rejection
 	}
 
 	// The region refused the call for a reason that the hook did not know.

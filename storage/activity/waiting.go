@@ -90,7 +90,8 @@ func (w *Writer) answer(view *fsm.View, entry *fsm.Entry) error {
 	// The log of this machine was read first. It may have a later attempt already, or this answer.
 	isLater := row != nil && !approves && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
-		row = w.find(`WHERE entry = ?`, number(data, "request"))
+		row = w.find(`WHERE entry = ? AND agent = ? AND call ->> 'request' = ?`,
+			number(data, "request"), agentID, text(data, "call"))
 	}
 
 	return w.Change(row, func(r *Row) {
@@ -125,10 +126,17 @@ func (w *Writer) supersede(next *Row, arrived time.Time) error {
 		return w.err
 	}
 
-	return w.Answer(next.AgentID, call, func(earlier *Row) {
+	row := w.findWaiting(next.AgentID, call)
+
+	// The ledger was read before this line of the log. Its row is the same attempt, or a later one.
+	if row != nil && row.Record == "" && next.Record != "" && row.Ran >= Number(arrived) {
+		return w.err
+	}
+
+	return w.Change(row, func(earlier *Row) {
 		// A call that asks again after its time is a new one.
 		missed := earlier.Decision != wire.CallApproved && next.Used == "" && arrived.After(earlier.deadline())
-		earlier.Awaits = ""
+		earlier.Granted = false
 		earlier.Decision = wire.CallAsked
 		if missed {
 			earlier.Decision = wire.CallExpired
