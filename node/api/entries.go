@@ -164,9 +164,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			if wantsReason && s.addTexts(index, &shown.Sent.Reason) {
 				reasons++
 			}
-			if shown.Sent != nil && shown.To == "computing" {
-				shown.Sent.Description = s.shortDescription(e)
-			}
+			s.addShortDescription(e, &shown)
 			page.Entries = append(page.Entries, shown)
 		}
 
@@ -196,9 +194,13 @@ const (
 	listedDescriptionMax = 200     // that are returned
 )
 
-// shortDescription returns the beginning of a step's description. The texts of an entry are read together, so it
-// returns only the digest if they may be long.
-func (s *Server) shortDescription(entry *fsm.Entry) string {
+// addShortDescription adds the beginning of a call's description. The texts of an entry are read together, so it
+// adds only the digest if they may be long.
+func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
+	if shown.Sent == nil || shown.To != "computing" {
+		return
+	}
+
 	data := entry.Envelope.Payload.Data
 	var size int64
 	for _, digest := range detached.In(data) {
@@ -209,7 +211,7 @@ func (s *Server) shortDescription(entry *fsm.Entry) string {
 	if size <= listedTextsMax {
 		s.addTexts(entry.Index, &description)
 	}
-	return format.Clip(description, listedDescriptionMax)
+	shown.Sent.Description = format.Clip(description, listedDescriptionMax)
 }
 
 // addAllTexts adds the texts that a list leaves out.

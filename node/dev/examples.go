@@ -3,6 +3,7 @@ package dev
 import (
 	"time"
 
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -20,13 +21,15 @@ type example struct {
 type step struct {
 	client.Action
 	took   time.Duration
-	fails  string         // reason of the call's failure; "" if it succeeds
-	branch string         // "" is the main line; the first step of a branch creates it
-	as     client.Sender  // scores that it claims in place of the defaults
-	forged bool           // it is changed after it was signed
-	skips  bool           // it leaves out the states on the way to computing
-	model  string         // that it pretends to ask; "" for none
-	claims map[string]any // further fields of its data, which a governor would add for the rules
+	fails  string          // reason of the call's failure; "" if it succeeds
+	branch string          // "" is the main line; the first step of a branch creates it
+	as     client.Sender   // scores that it claims in place of the defaults
+	forged bool            // it is changed after it was signed
+	skips  bool            // it leaves out the states on the way to computing
+	model  string          // that it pretends to ask; "" for none
+	claims map[string]any  // further fields of its data, which a governor would add for the rules
+	asks   bool            // it needs a person's approval
+	texts  []detached.Text // of its request
 
 	remember string // text of a memory to store
 	merge    string // branch to merge into the main line
@@ -74,7 +77,6 @@ func examples() []example {
 		{Does: effect.Delete, What: effect.Personal, Where: effect.InHome, Whole: true, Lost: true},
 	}
 
-	// This step asks a person, who never answers.
 	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", effect.Delete,
 		effect.Edits)
 	inProduction := func(operation, command, description string, what effect.Thing) client.Action {
@@ -167,7 +169,7 @@ func examples() []example {
 				refused: pci.RejectSNRBelowMin,
 			},
 			{price: 30},
-			{Action: discard, refused: pci.RejectFateViolation},
+			{Action: discard, asks: true, refused: pci.RejectFateViolation},
 			{
 				Action: shell("plot", "python plot.py", "Draw the loss", effect.Run, effect.Code),
 				took:   300 * ms,

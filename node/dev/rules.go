@@ -70,19 +70,28 @@ func supportExample() example {
 		return step{Action: work, took: 200 * time.Millisecond, claims: map[string]any{"tool": tool}}
 	}
 
-	const amount = 20
-	refund := call("refund", "Refund the broken mug", map[string]any{"order": "A-1042", "amount": amount})
-	refund.claims["amounts"] = map[string]any{"amount": amount * effect.AmountUnit}
-	refund.claims["cleared"] = []any{effect.NewCondition("region/large-refunds", largeRefund).ID}
+	refund := func(description, order string, amount int64) step {
+		planned := call("refund", description, map[string]any{"order": order, "amount": amount})
+		planned.claims["amounts"] = map[string]any{"amount": amount * effect.AmountUnit}
+		return planned
+	}
+
+	small := refund("Refund the broken mug", "A-1042", 20)
+	small.claims["cleared"] = []any{effect.NewCondition("region/large-refunds", largeRefund).ID}
+
+	large := refund("Refund the sofa that never arrived", "A-2077", 900)
+	large.asks = true
+	large.refused = pci.RejectFateViolation
 
 	export := call("export_customers", "Look for similar complaints", map[string]any{"format": "csv"})
 	export.refused = pci.RejectFateViolation
 
 	return example{id: "support", owner: "acme", team: supportTeam, steps: []step{
 		call("get_order", "Look up the customer's order", map[string]any{"order": "A-1042"}),
-		refund,
+		small,
 		{remember: "Mugs break in the small box. Ask the warehouse for the padded one."},
 		call("send_coupon", "Apologize with a coupon", map[string]any{"order": "A-1042", "percent": 10}),
+		large,
 		export,
 	}}
 }

@@ -200,6 +200,16 @@ func (w *worker) take(ctx context.Context, planned step) error {
 		}
 	}
 
+	if planned.asks {
+		if waits, err := w.prepareAsking(ctx, &planned); waits || err != nil {
+			return err
+		}
+	}
+	return w.call(ctx, planned)
+}
+
+// call submits a call and then its result.
+func (w *worker) call(ctx context.Context, planned step) error {
 	if err := w.move(ctx, planned, session.Computing); err != nil {
 		return err
 	}
@@ -298,6 +308,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 		return err
 	}
 
+	proof.Texts = append(proof.Texts, s.texts...)
 	signed := proof.Submission()
 	if s.forged {
 		signed = bytes.Replace(signed, []byte(s.Operation), []byte("forged"), 1)

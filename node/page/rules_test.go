@@ -215,7 +215,7 @@ func TestAgentsPage(t *testing.T) {
 	s := newShop(t)
 	var last string
 	for _, number := range []int{1, 5} {
-		last = s.call("look", map[string]any{"record": map[string]any{"machine": "m1", "series": "s1", "number": number}})
+		last = s.call("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
 	}
 
 	text := s.get("/agents", http.StatusOK)

@@ -234,9 +234,10 @@ var ErrTooMany = errors.New("there are too many counts: choose a longer step or 
 // Counts counts the calls between two times for each time step, agent, decision, rule, labels and trials. The step must
 // be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, trials,
-		sum(n) AS calls FROM counts
-		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels,
+		trials, sum(n) AS calls FROM counts
+		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5, 6 HAVING calls > 0
+		ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
 			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Trials, &c.Calls}
 		})

@@ -268,35 +268,35 @@ func (w *Writer) freeKey(ran, arrived time.Time) int64 {
 	}
 }
 
-func (w *Writer) save(r *Row) error {
-	r.ID = r.Record
-	if r.ID == "" && r.Entry != nil {
-		r.ID = strconv.FormatInt(*r.Entry, 10)
+func (w *Writer) save(row *Row) error {
+	row.ID = row.Record
+	if row.ID == "" && row.Entry != nil {
+		row.ID = strconv.FormatInt(*row.Entry, 10)
 	}
-	if r.Effects == nil {
-		r.Effects = []effect.Effect{}
+	if row.Effects == nil {
+		row.Effects = []effect.Effect{}
 	}
-	if r.Decision != wire.CallWaiting {
-		r.Approve = ""
+	if row.Decision != wire.CallWaiting {
+		row.Approve = ""
 	}
 
 	var ends any
-	if r.isOpen() && (r.Awaits != "" || r.Expires != "") {
-		ends = r.deadline().UnixMilli()
-	} else if r.Decision != wire.CallExpired {
-		r.Awaits = ""
+	if row.isOpen() && (row.Awaits != "" || row.Expires != "") {
+		ends = row.deadline().UnixMilli()
+	} else if row.Decision != wire.CallExpired {
+		row.Awaits = ""
 	}
 
 	var text strings.Builder
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
-	w.err = cmp.Or(w.err, encoder.Encode(r))
+	w.err = cmp.Or(w.err, encoder.Encode(row))
 
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
 		?, nullif(?, ''))`,
-		r.Ran, r.Number, r.AgentID, r.Decision, text.String(), r.Entry, r.Record, r.Line, short(r.Head),
-		short(r.Awaits), ends, wire.ShortID(r.Request))
-	w.count(r, 1)
+		row.Ran, row.Number, row.AgentID, row.Decision, text.String(), row.Entry, row.Record, row.Line,
+		short(row.Head), short(row.Awaits), ends, wire.ShortID(row.Request))
+	w.count(row, 1)
 	return w.err
 }
 

@@ -62,6 +62,7 @@ def test_questions(lake: str, spark: Spark) -> None:
     assert ("example-planner", "find_flight", "fate-below-min") in [row[:3] for row in denied]
     assert [(agent, tool, then) for agent, _, tool, then, _ in afterward if then] == [  # the lake may end at a denial
         ("example-builder", "clean_up", "edit_source"),
+        ("example-support", "refund", "export_customers"),
         ("example-trainer", "discard_edits", "plot"),
     ]
     assert min((row[3], row[1]) for row in scores) == (0.7, "example-scraper")
