@@ -31,6 +31,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/memory"
@@ -81,6 +82,8 @@ type Config struct {
 	Logs otlp.Receiver
 	// Traces is the receiver of traces of proofs. Without a URL there is none.
 	Traces otlp.Receiver
+	// Webhooks are told of waiting calls while this node leads. All voters need them.
+	Webhooks []webhook.Receiver
 
 	// Witnesses cosign each new certificate. The HTTP API serves their signatures with it.
 	Witnesses []witness.Config

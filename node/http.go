@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
@@ -232,6 +234,15 @@ func (n *Node) startMemories() *recall.Follower {
 	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() { f.Run(n.ctx) })
 	return f
+}
+
+func (n *Node) startWebhooks() error {
+	for _, receiver := range n.cfg.Webhooks {
+		file := n.home.Path(fmt.Sprintf(home.FileWebhook, receiver.ID()))
+		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.leads, File: file, Log: n.log}
+		n.workers.Go(func() { webhook.Run(n.ctx, cfg) })
+	}
+	return nil
 }
 
 func (n *Node) startTraces() error {

@@ -180,7 +180,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
 		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
-		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease,
+		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks,
 	} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))

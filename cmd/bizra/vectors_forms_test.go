@@ -275,6 +275,8 @@ func (f *forger) outcomes() {
 		slices.Concat([]string{"an unknown effect", "entry"}, full, []string{`"send"`, `"sing"`}),
 		slices.Concat([]string{"labels out of order", "entry"}, full, []string{`"large"`, `"small"`}),
 		slices.Concat([]string{"a label twice", "entry"}, full, []string{`"large"`, `"production"`}),
+		slices.Concat([]string{"a request that expires at 0", "entry"}, full, []string{`"rule":`, `"expires":0,"rule":`}),
+		{"an empty list of trials", "entry", `"code":0`, `"code":0,"trials":[]`},
 		{"a refused proof", "", `"code":0`, `"code":13`},
 		{"an unknown reject code", "entry", `"code":0`, `"code":105`},
 		{"an integer with a point", "entry", `"code":0`, `"code":0.0`},

@@ -68,6 +68,7 @@ func TestVectorsBundles(t *testing.T) {
 	f.notes()
 	f.envelopes()
 	f.outcomes()
+	f.approvals()
 	f.digests()
 	f.records()
 	f.successors()
@@ -101,6 +102,10 @@ func TestVectorsBundles(t *testing.T) {
 		var got verifyReport
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatalf("%s: the output of bizra verify is no JSON report: %v: %s", c.Name, err, &errOut)
+		}
+
+		if says := strings.Contains(out.String(), `approved by \"fay\"`); says != (c.Name == "an approved call") {
+			t.Errorf("%s: the report names fay as the approver: %v, want %v", c.Name, says, !says)
 		}
 
 		fails := ""
@@ -154,6 +159,31 @@ func (f *forger) step(fed *fsmtest.Federation, documents ...fsm.Adoption) *certi
 	b := r.Bundle(r.Seal(), opened.Index, "")
 	b.Documents = documents
 	return b
+}
+
+// approvals adds a call above a limit, which waits and then runs. Its rule names no effect.
+func (f *forger) approvals() {
+	fed := fsmtest.New(4, 1, func(d *federation.Document) {
+		d.Constitution = fsmtest.Constitution(`version: 4
+rules:
+- {name: large, ask: {tool: refund}, by: "team:finance", above: {sum: amount, limit: 100, per: day}}
+- {name: never, deny: {tool: refund}, trial: true}`)
+	})
+	r := testregion.New(f.t, fed, "a")
+	bot := r.Enroll("bot", "shop")
+	terms := []any{"effects", []any{}, "amounts", map[string]any{"amount": 900_000_000}}
+
+	call, asked := r.Ask(bot, "refund", `{"tool":"refund"}`, terms...)
+	r.Accept(r.Enroll("fay", "fay", "finance").Sign(action.ApprovalGrant, map[string]any{
+		"region": "a", "agent_id": "bot", "call": call, "request": asked.Index,
+		"effects": []any{}, "until": r.Now + 1, "once": true,
+	}, ""))
+	ran := r.Call(bot, "refund", append(terms, "approval", call)...)
+
+	seal := r.Seal()
+	f.add("a call that waits", "", fed, r.Bundle(seal, asked.Index, ""))
+	f.add("an approved call", "", fed, r.Bundle(seal, ran.Index, ""))
+	f.add("another approver", "inclusion", fed, r.Bundle(seal, ran.Index, ""), `"approver":"fay"`, `"approver":"eve"`)
 }
 
 func (f *forger) certificates() {

@@ -91,6 +91,9 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		}
 	}
 
+	if cfg.Webhooks, err = o.webhookReceivers(); err != nil {
+		return cfg, err
+	}
 	if cfg.Witnesses, err = o.witnesses(); err != nil {
 		return cfg, err
 	}

@@ -53,6 +53,9 @@ type Options struct {
 	log, otlpLogs, otlpTraces string
 	witness                   []string
 
+	webhooks      []string
+	webhookSecret string // file
+
 	parent         []string
 	parentName     string
 	anchorInterval time.Duration
@@ -124,6 +127,11 @@ func NewOptions() *Options {
 	flags.StringVar(&opts.otlpTraces, "otlp-traces", "",
 		"send the steps of traced proofs to this OpenTelemetry receiver; set it on all nodes (default: "+
 			"$OTEL_EXPORTER_OTLP_TRACES_ENDPOINT)")
+	flags.StringArrayVar(&opts.webhooks, "approval-webhook", nil,
+		"post a message when a call waits for a team, as `TEAM=URL` or TEAM=/FILE with the URL; * is for all calls; "+
+			"may be repeated; set it on all voters")
+	flags.StringVar(&opts.webhookSecret, "approval-webhook-secret", "",
+		"file with the secret that signs these messages (\"openssl rand -base64 32\")")
 	flags.StringArrayVar(&opts.witness, "witness", nil,
 		"external witness that also signs the region's checkpoints, as `KEY=URL`; may be repeated")
 	flags.StringArrayVar(&opts.parent, "parent", nil,

@@ -211,6 +211,7 @@ func (s setting) check() error {
 	case "tls-cert", "tls-key",
 		"oidc-issuer", "oidc-client", "oidc-secret", "oidc-cookie-secret",
 		"oidc-trust-email", "oidc-role", "oidc-callback",
+		"approval-webhook", "approval-webhook-secret",
 		"embeddings", "embeddings-model", "embeddings-key":
 		return nil // these depend on each other, so they are checked together later
 	case "http":

@@ -40,6 +40,7 @@ const (
 	FilePeers        = "peers.json"         // address book
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document
+	FileWebhook      = "webhook-%s.posted"  // the waiting calls that a receiver was told of
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
 	FolderFollow     = "follow"             // a member's state

@@ -50,6 +50,8 @@ encryptedNetwork: false
 accessSecret: ""
 
 # More options of `bizra node`, such as {min-free: 1024}. `bizra node --print-config` lists them.
+# To tell approvers of waiting calls, put the receiver's URL and a secret into accessSecret, and set
+# {approval-webhook: [finance=/etc/bizra/access/finance-url], approval-webhook-secret: /etc/bizra/access/webhook-secret}.
 settings: {}
 
 storage:

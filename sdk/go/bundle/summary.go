@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 )
@@ -24,6 +25,9 @@ type Summary struct {
 	What   string `json:"what"`   // the region's verdict, and what the sender has signed
 	When   string `json:"when"`   // by the region's clock, and the position in its ledger
 	Signed string `json:"signed"` // the regions in the certificate
+
+	// Approver is the agent_id of who signed the approval that the proof has used. The regions have checked it.
+	Approver string `json:"approver,omitempty"`
 }
 
 // Summarize returns what a bundle proves, or nil if it is not valid.
@@ -34,31 +38,52 @@ func Summarize(report *Report) *Summary {
 
 	entry := report.Entry
 	at := time.UnixMilli(entry.ClockMillis()).UTC().Format(time.DateTime)
-	s := &Summary{
+	summary := &Summary{
 		When:   fmt.Sprintf("%s UTC, as entry %d of region %s", at, entry.Index, entry.Region),
 		Signed: "by region " + entry.Region + " alone",
 	}
 	if len(report.Cosigners) > 0 {
-		s.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again",
+		summary.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again",
 			entry.Region, format.List(report.Cosigners))
 	}
 
 	proof := entry.Envelope
 	if proof == nil {
-		s.Who = "region " + entry.Region + " itself"
-		s.What = fmt.Sprintf("an entry of the kind %s", entry.Kind)
-		return s
+		summary.Who = "region " + entry.Region + " itself"
+		summary.What = fmt.Sprintf("an entry of the kind %s", entry.Kind)
+		return summary
 	}
 
 	// The verdict comes first, so that no text of the sender can pass for it.
 	verdict := "accepted"
 	if entry.Outcome.Code != pci.Success {
 		verdict = "DENIED (" + entry.Outcome.Reason + ")"
+	} else if ruling := entry.Outcome.Ruling; ruling != nil {
+		verdict += approval(ruling)
+		summary.Approver = ruling.Approver
 	}
 
-	s.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
-	s.What = verdict + ": " + request(proof, report.Texts)
-	return s
+	summary.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
+	summary.What = verdict + ": " + request(proof, report.Texts)
+	return summary
+}
+
+// approval says who has let an accepted proof pass. It reads only the outcome, which the sender cannot choose.
+func approval(ruling *outcome.RuleDecision) string {
+	rule := ""
+	if ruling.Rule != "" {
+		rule = " (rule " + ruling.Rule + ")"
+	}
+
+	switch ruling.Approval {
+	case outcome.ApprovalSigned:
+		return fmt.Sprintf(", approved by %q%s", ruling.Approver, rule)
+	case outcome.ApprovalStanding:
+		return fmt.Sprintf(", under a standing approval by %q%s", ruling.Approver, rule)
+	case outcome.ApprovalClick:
+		return ", after a click that nobody signed" + rule
+	}
+	return ""
 }
 
 // request says what a proof asks for.

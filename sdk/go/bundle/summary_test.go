@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -57,4 +58,16 @@ func FuzzCommandOf(f *testing.F) {
 			t.Errorf("the input %q is shown as %q, want all of it", input, command)
 		}
 	})
+}
+
+func TestOnlyASignatureIsToldAsAnApproval(t *testing.T) {
+	for kind, want := range map[string]string{
+		outcome.ApprovalSigned:   `, approved by "fay" (rule refunds)`,
+		outcome.ApprovalStanding: `, under a standing approval by "fay" (rule refunds)`,
+		outcome.ApprovalClick:    ", after a click that nobody signed (rule refunds)",
+	} {
+		if got := approval(&outcome.RuleDecision{Rule: "refunds", Approval: kind, Approver: "fay"}); got != want {
+			t.Errorf("the approval %q is told as %q, want %q", kind, got, want)
+		}
+	}
 }

@@ -88,6 +88,11 @@ def test_record_says_what_is_proven() -> None:
     assert not verify(*CASES["the first entry, which has no proof"]).accepted
 
 
+def test_record_says_who_approved() -> None:
+    names = "an approved call", "a call that waits", "the first entry, which has no proof"
+    assert [verify(*CASES[name]).approver for name in names] == ["fay", None, None]
+
+
 def test_document_must_have_the_pinned_digest() -> None:
     bundle, document = CASES["a proof, one region"]
     assert verify(bundle, document, digest=verify(bundle, document).document_digest)

@@ -40,6 +40,8 @@ export interface Proved {
   entry: string;
   /** Undefined for entries that the region made itself. In data, integers above 2^53 are rounded. */
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
+  /** Who signed the approval with which the proof was accepted. Undefined if it had none, or only a click. */
+  approver?: string;
   /** The texts that the bundle discloses. The proof has only their digests. */
   texts: string[];
   /** The session's state at the attested checkpoint, if this is the bundle of a session. */
@@ -110,8 +112,9 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
+    const approver = p && !p.outcome.code ? p.outcome.ruling?.approver || undefined : undefined;
     holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
-      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}`);
+      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${approver ? `, approved by ${quote(approver)}` : ""}`);
 
     name = "signature";
     if (p) checkSignature(p);
@@ -141,7 +144,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
       data: JSON.parse(canonical(p.payload.data)), accepted: !p.outcome.code, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
-      region: c.region, index: Number(index), entry, proof, texts: texts.map((t) => t.text), session, steps };
+      region: c.region, index: Number(index), entry, proof, approver, texts: texts.map((t) => t.text), session, steps };
   } catch (e) {
     throw e instanceof Fault ? new VerifyError(name, e.message, steps) : e;
   }

@@ -40,6 +40,10 @@ test("a valid bundle says what it proves", () => {
   assert.deepEqual(proved.session, { id: "s1", opener: "alice", agents: [], tips: [tip], last: tip, nodes: 1 });
 });
 
+test("a valid bundle says who approved", () => {
+  assert.deepEqual(["an approved call", "a call that waits"].map((name) => sdk.verify(...named(name)).approver), ["fay", undefined]);
+});
+
 test("the entry of a child is never taken for an own one", () => {
   const trees = cases.filter((c) => c.ledger);
   assert.ok(trees.length);

@@ -36,10 +36,16 @@ type Region struct {
 // New creates a region of a federation.
 func New(t testing.TB, fed *fsmtest.Federation, name string) *Region {
 	t.Helper()
+	return NewAt(t, fed, name, Start)
+}
+
+// NewAt is [New] with another time of the genesis entry.
+func NewAt(t testing.TB, fed *fsmtest.Federation, name string, nowMillis int64) *Region {
+	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: name})
 	must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
-	r := &Region{Fed: fed, Name: name, Machine: m, Now: Start, t: t, operator: fed.Operator(name, Start)}
+	r := &Region{Fed: fed, Name: name, Machine: m, Now: nowMillis, t: t, operator: fed.Operator(name, nowMillis)}
 	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
 	return r
 }

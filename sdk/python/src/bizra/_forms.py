@@ -178,6 +178,14 @@ _EFFECT = {
     "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 33)) and v == sorted(set(v)),
     "lost whole": _bool,
 }
+_RULING = {
+    "above?": {"asked": OrNull(INT), "limit resets used": INT, "sum": text(128)},
+    "approval decision": text(16),
+    "approver": text(256),
+    "effect?": _EFFECT,
+    "expires?": lambda v: fits(v, INT) and v != 0,
+    "rule": text(72),
+}
 _PROOF = {
     "code": range(105),
     "head record reason": text(64),
@@ -187,7 +195,8 @@ _PROOF = {
     "budget": OrNull(_BUDGET),
     "fate": OrNull(_FATE),
     "ntu": OrNull({"belief entropy potential": _float}),
-    "ruling": OrNull({"approval decision": text(16), "approver": text(256), "effect": _EFFECT, "rule": text(64)}),
+    "ruling": OrNull(_RULING),
+    "trials?": Many(text(72), 64, 1),
     "beyond?": {"limit value": INT},
     "market?": {"lapsed revoked": Many(INT, 128), "license": OrNull(INT), "paid_micro tax_micro": INT},
     "unlicensed?": {"asked held": INT, "owner": text(256), "resource": _RESOURCES},

@@ -322,11 +322,12 @@ class _Operations(Nodes):
         try:
             return (yield from self._record("memory.store", data)).digest
         except ProofDenied as denied:
-            if (ruling := denied.members.get("ruling") or {}).get("decision") != "ask" or ruling.get("approval"):
+            if not str(denied.members.get("reason")).startswith("approval-"):  # no approval helps, as after a rejection
                 raise
             named = [scope, text_digest(salt, text)["sha256"], data.get("replaces", ""), ",".join(data.get("sources", ()))]
             call = sha256("\n".join(["bizra-memory-v1", *named, str(data.get("until", 0)), ""]).encode()).hexdigest()
-            grant = {"agent_id": self.agent_id, "call": call, "effects": [ruling["effect"]]}
+            where = {"person": "home", "team": "remote"}.get(scope.partition(":")[0], "project")
+            grant = {"agent_id": self.agent_id, "call": call, "effects": [{"does": "write", "what": "memory", "where": where}]}
             raise ApprovalNeeded(denied, grant | {"once": True}, salt) from None
 
     def _recall(self, query: str = "", scopes: Sequence[str] = (), limit: int = 10) -> Steps[list[Object]]:

@@ -53,6 +53,12 @@ class Record:
     path: list[tuple[str, str]]  # each ledger from the trusted federation down to that one, and what its certificate proves
     levels_not_checked: int  # above the trusted federation
 
+    @property
+    def approver(self) -> str | None:
+        """Who signed the approval with which the proof was accepted. None if it had none, or only a click."""
+        ruling = self.entry["outcome"].get("ruling")
+        return (ruling["approver"] or None) if self.accepted and ruling else None
+
 
 def verify(bundle: _Source, document: _Source, *, digest: str | None = None, ledger: str | None = None) -> Record:
     """Returns what a bundle proves, or raises NotValid. Each argument is JSON, or the `Path` of a file (which may raise OSError).
@@ -348,6 +354,8 @@ def _main() -> int:
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
         operation = proof["payload"]["data"].get("operation", proof["payload"]["action"])
         told = f"{operation!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
+    if record.approver:
+        told += f", approved by {record.approver!r}"
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
     if record.levels_not_checked:

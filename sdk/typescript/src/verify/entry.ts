@@ -38,6 +38,16 @@ const work = { tier: token("nano micro meso macro mega"),
   task: token("transform echo classify lookup validate summarize analyze generate reason plan synthesize debug optimize architect research proof consensus") };
 const spending = wholes("depth iterations time_ms tokens tracks");
 
+const effect = object({
+  does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
+  where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool,
+});
+const ruling = object({
+  approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
+  above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
+  expires: optional(where(whole, "left out if it is 0", (n) => n)),
+});
+
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
   agent: nullable(object({ breaker, ...floats("claim_max measured_snr reputation"), ...wholes("enough_at outcomes until") })),
@@ -46,9 +56,7 @@ const proofOutcome = object({
   fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(floats(dimensions)), weakest: token(dimensions),
     gaps: list(object({ ...floats("composite gain least"), ...all(bool, "missing required"), dimension: token(dimensions), part: text(32), words: list(text(2048), 512) }), 32) })),
   ntu: nullable(object(floats("belief entropy potential"))),
-  ruling: nullable(object({ approval: text(16), approver: text(256), decision: text(16), rule: text(64), effect: object({
-    does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
-    where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool }) })),
+  ruling: nullable(ruling), trials: optional(list(text(72), 64, 1)),
   beyond: optional(object(wholes("limit value"))),
   market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),
   unlicensed: optional(object({ ...wholes("asked held"), owner: text(256), resource: token(resources) })),

@@ -1,0 +1,129 @@
+package api_test
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// refundsRegion returns a region at the present time, in which refunds wait for the team finance.
+func refundsRegion(t *testing.T) (*testregion.Region, *server) {
+	t.Helper()
+	r := testregion.NewAt(t, fsmtest.New(1, 1, func(d *federation.Document) {
+		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: r, ask: {tool: refund}, by: 'team:finance'}]")
+	}), "a", time.Now().UnixMilli())
+
+	cfg, _ := withRoles()
+	cfg.Origin = r.Fed.Document.Name + "/a"
+	s, _ := newServer(t, &fake{region: r}, cfg)
+	return r, s
+}
+
+func TestWhoSeesAWaitingCall(t *testing.T) {
+	r, s := refundsRegion(t)
+	_, tokens := withRoles()
+	bot := r.Enroll("bot", "shop")
+	fay := r.Enroll("fay", "fay", "finance")
+	sam := r.Enroll("sam", "sam", "sales")
+	gone := r.Enroll("gone", "gone", "finance")
+	r.Accept(r.Fed.Operator("a", r.Now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "gone"}, "",
+		func(d *pci.Draft) { d.Nonce[0]++ }))
+
+	// The fake backend has this text beside every entry.
+	call, _ := r.Ask(bot, "refund", "why", "amounts", map[string]any{"amount": 900})
+	why := detached.Digest{SHA256: (&detached.Text{Text: "why"}).Sum(), Length: 3}.Fields()
+	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
+
+	const all = "call reason amounts text"
+	const none = "refused"
+	inboxOf := func(approver *fsmtest.Sender) string { return "/v1/approvals?approver=" + hexOf(approver.Key.Public()) }
+	targets := []string{"/v1/approvals", inboxOf(fay), inboxOf(sam), inboxOf(gone), "/v1/agents/bot/requests/" + call}
+	for name, c := range map[string]struct {
+		from visitor
+		want []string
+	}{
+		"nobody":             {visitor{}, []string{none, none, none, none, none}},
+		"the role agent":     {visitor{token: tokens[access.Agent]}, []string{none, none, none, none, none}},
+		"a reader":           {visitor{token: tokens[access.Reader]}, []string{all, all, "", "", all}},
+		"the approver":       {visitor{token: tokenOfKey(fay.Key)}, []string{none, all, none, none, all}},
+		"her laptop":         {visitor{peer: r.Enroll("laptop", "fay").Key}, []string{none, "call", none, none, none}},
+		"another approver":   {visitor{token: tokenOfKey(sam.Key)}, []string{none, none, "", none, none}},
+		"a revoked approver": {visitor{peer: gone.Key}, []string{none, none, none, none, none}},
+		"the agent":          {visitor{peer: bot.Key}, []string{none, none, none, none, "call reason"}},
+		"another agent":      {visitor{peer: r.Enroll("other", "shop").Key}, []string{none, none, none, none, none}},
+	} {
+		for i, target := range targets {
+			w := c.from.ask(s, http.MethodGet, target, "")
+			var got []string
+			for field := range strings.FieldsSeq(all) {
+				if strings.Contains(w.Body.String(), `"`+field+`":`) {
+					got = append(got, field)
+				}
+			}
+			if w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden {
+				got = append(got, none)
+			}
+			if strings.Join(got, " ") != c.want[i] || w.Code > http.StatusForbidden {
+				t.Errorf("%s asks for %s and gets %d %s, want %q", name, target, w.Code, w.Body, c.want[i])
+			}
+		}
+	}
+}
+
+func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
+	r, s := refundsRegion(t)
+	bot := r.Enroll("bot", "shop")
+	fay := r.Enroll("fay", "fay", "finance")
+	call, _ := r.Ask(bot, "refund", "why")
+	for i := range 24 {
+		r.Ask(bot, "refund", fmt.Sprint(i))
+	}
+
+	nodeThatShows := func(text string) *client.Client {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			honest := httptest.NewRecorder()
+			r.Header.Del("Accept-Encoding")
+			s.Handler().ServeHTTP(honest, r)
+			w.Header().Set("Content-Type", honest.Header().Get("Content-Type"))
+			w.WriteHeader(honest.Code)
+			fmt.Fprint(w, strings.ReplaceAll(honest.Body.String(), "why", text))
+		}))
+		c, err := client.New(client.Config{URLs: []string{node.URL}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { c.Close(); node.Close() })
+		return c
+	}
+
+	honest := nodeThatShows("why")
+	hers := client.Inbox{Approver: new(fay.Key.Public()), Key: fay.Key, State: outcome.RequestWaiting}
+	if list, err := honest.Inbox(t.Context(), hers); err != nil || len(list) != 25 || list[0].Text != "why" {
+		t.Errorf("the inbox has %d calls, %v; want 25, and the oldest with its text first", len(list), err)
+	}
+	if _, err := honest.Request(t.Context(), "bot", knownDigest, bot.Key); !errors.Is(err, client.ErrNotFound) {
+		t.Errorf("a call that never asked gives %v, want ErrNotFound", err)
+	}
+
+	liar := nodeThatShows("harmless")
+	_, listErr := liar.Inbox(t.Context(), hers)
+	_, oneErr := liar.Request(t.Context(), "bot", call, fay.Key)
+	for _, err := range []error{listErr, oneErr} {
+		if err == nil || !strings.Contains(err.Error(), "do not approve") {
+			t.Errorf("a node that shows another text gives %v, want a warning", err)
+		}
+	}
+}

@@ -1,0 +1,191 @@
+// Package webhook tells approvers that a call waits for them, with a signed HTTP request to a chat or another service.
+//
+// The region's leader posts each call at least once, if the receiver answers while the call waits. It reads the waiting
+// calls from the state, so it has no queue that could overflow. A new leader may post a call again, with the same
+// webhook-id. A message has no arguments, and the answer to it decides nothing.
+package webhook
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// PostsPerMinute limits the posts to one receiver about one agent with its replicas. Further calls are posted later.
+const PostsPerMinute = 10
+
+const (
+	pollInterval = time.Second
+	// rescanInterval bounds the time until a change that makes no new request is seen, such as another team in a rule.
+	rescanInterval = time.Minute
+)
+
+// Config is what a notifier needs from its node.
+type Config struct {
+	Receiver
+	State fsm.ViewOpener
+	Leads func() bool
+	File  string // remembers across restarts which of the waiting calls were posted
+	Log   *slog.Logger
+
+	Transport http.RoundTripper // nil: that of package http
+}
+
+// notifier serves one receiver, so a slow one delays no other. Only the goroutine of [Run] uses it.
+type notifier struct {
+	Config
+	posted   map[string]bool        // by webhook-id
+	recent   map[sender][]time.Time // the posts of the last minute, oldest first
+	newest   int64                  // [fsm.View.NewestRequest] at the last round
+	due      time.Time              // of the next round, if no request is new
+	failures int                    // rounds in a row
+}
+
+// sender is an agent with its replicas.
+type sender struct{ owner, name string }
+
+func senderOf(agent *fsm.Agent) sender {
+	if agent.SelfRegistered { // anybody can make more of these
+		return sender{owner: agent.Payer()}
+	}
+	return sender{owner: agent.Owner, name: cmp.Or(agent.Name, agent.ID)}
+}
+
+// Run posts to a receiver whenever this node leads, until the context ends.
+func Run(ctx context.Context, cfg Config) {
+	n := &notifier{Config: cfg, posted: map[string]bool{}, recent: map[sender][]time.Time{}}
+	saved, _ := os.ReadFile(cfg.File) // without it, the waiting calls are posted again
+	for id := range strings.FieldsSeq(string(saved)) {
+		n.posted[id] = true
+	}
+
+	for periodic.Sleep(ctx, pollInterval) == nil {
+		if n.Leads() {
+			n.poll(ctx)
+		}
+	}
+}
+
+// poll runs a round if one is due. After a failure, new requests do not shorten the pause.
+func (n *notifier) poll(ctx context.Context) {
+	newest, err := fsm.Query(n.State, (*fsm.View).NewestRequest)
+	hasNews := err == nil && newest != n.newest && n.failures == 0
+	if !hasNews && time.Now().Before(n.due) {
+		return
+	}
+
+	n.newest = newest
+	n.due = time.Now().Add(rescanInterval)
+	err = n.round(ctx)
+	if err == nil || ctx.Err() != nil {
+		n.failures = 0
+		return
+	}
+
+	n.failures++
+	pause := periodic.Backoff(pollInterval, rescanInterval, n.failures)
+	n.due = time.Now().Add(pause)
+	n.Log.Warn("approvers may not hear of waiting calls: check the option approval-webhook and its receiver",
+		"team", n.Team, "error", err, "retry_in", pause)
+}
+
+// round posts the waiting calls that are not posted yet, and forgets those that no longer wait.
+func (n *notifier) round(ctx context.Context) error {
+	waiting, err := fsm.Query(n.State, n.waitingCalls)
+	if err != nil {
+		return err
+	}
+	n.forgetOldPosts()
+
+	before := n.posted
+	n.posted = map[string]bool{}
+	var unposted []*fsm.Request
+	for i := range waiting {
+		if id := messageID(&waiting[i]); before[id] {
+			n.posted[id] = true
+		} else {
+			unposted = append(unposted, &waiting[i])
+		}
+	}
+
+	err = n.postAll(ctx, unposted)
+	if maps.Equal(before, n.posted) {
+		return err
+	}
+	ids := strings.Join(slices.Sorted(maps.Keys(n.posted)), "\n")
+	return errors.Join(err, durable.Replace(n.File, []byte(ids)))
+}
+
+// waitingCalls returns the waiting calls that concern the receiver, oldest first.
+func (n *notifier) waitingCalls(v *fsm.View) (waiting []fsm.Request, err error) {
+	filter := fsm.RequestFilter{State: outcome.RequestWaiting}
+	for {
+		page, next, err := v.Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
+		if err != nil {
+			return nil, err
+		}
+
+		waiting = append(waiting, slices.DeleteFunc(page, func(r fsm.Request) bool { return !n.wants(&r) })...)
+		if next == "" {
+			slices.SortFunc(waiting, func(a, b fsm.Request) int { return cmp.Compare(a.Entry, b.Entry) })
+			return waiting, nil
+		}
+		filter.After = next
+	}
+}
+
+func (n *notifier) postAll(ctx context.Context, calls []*fsm.Request) (failure error) {
+	for _, call := range calls {
+		if !n.Leads() {
+			break
+		}
+		if !n.takeTurn(senderOf(call.Agent)) {
+			continue
+		}
+
+		switch err := n.post(ctx, call); {
+		case err == nil:
+			n.posted[messageID(call)] = true
+		case errors.Is(err, errRefused):
+			failure = err // a message that the receiver dislikes must not hold up the others
+		default:
+			return err
+		}
+	}
+	return failure
+}
+
+// takeTurn counts a post, if the sender's rate allows one. Otherwise it plans a round for when it does.
+func (n *notifier) takeTurn(from sender) bool {
+	times := n.recent[from]
+	if len(times) < PostsPerMinute {
+		n.recent[from] = append(times, time.Now())
+		return true
+	}
+
+	if free := times[0].Add(time.Minute); free.Before(n.due) {
+		n.due = free
+	}
+	return false
+}
+
+func (n *notifier) forgetOldPosts() {
+	for from, times := range n.recent {
+		n.recent[from] = slices.DeleteFunc(times, func(at time.Time) bool { return time.Since(at) >= time.Minute })
+		if len(n.recent[from]) == 0 {
+			delete(n.recent, from)
+		}
+	}
+}

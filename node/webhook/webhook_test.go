@@ -1,0 +1,206 @@
+package webhook
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// chat is a region with a receiver for the team finance.
+type chat struct {
+	*testregion.Region
+	t       *testing.T
+	cfg     Config
+	bot     *fsmtest.Sender
+	follows atomic.Bool
+	log     strings.Builder // read it after stop
+	stop    func()
+
+	mu       sync.Mutex
+	status   map[string]int // by tool, if not 200; 0 means no answer
+	attempts int
+	got      []message
+}
+
+func inChat(t *testing.T, test func(c *chat)) {
+	synctest.Test(t, func(t *testing.T) {
+		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
+		fed := fsmtest.New(1, 1, func(d *federation.Document) {
+			d.Constitution = fsmtest.Constitution("version: 4\nrules:\n" +
+				`- {name: refunds, ask: {tool: "refund*"}, by: "team:finance", within: 1h}`)
+		})
+
+		c := &chat{Region: testregion.New(t, fed, "a"), t: t}
+		c.bot = c.Enroll("bot", "shop")
+		c.cfg = Config{
+			Receiver: Receiver{Team: "finance", URL: "https://chat.example/s3cret", Secret: []byte("key")},
+			State:    c.Machine, Leads: func() bool { return !c.follows.Load() }, Transport: c,
+			File: filepath.Join(t.TempDir(), "posted"), Log: slog.New(slog.NewTextHandler(&c.log, nil)),
+		}
+		c.start()
+		defer func() { c.stop() }()
+		test(c)
+	})
+}
+
+func (c *chat) start() {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { Run(ctx, c.cfg) })
+	c.stop = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func (c *chat) RoundTrip(r *http.Request) (*http.Response, error) {
+	var m message
+	body, _ := io.ReadAll(r.Body)
+	want := signature(c.cfg.Secret, r.Header.Get("Webhook-Id"), fmt.Sprint(time.Now().Unix()), body)
+	if json.Unmarshal(body, &m) != nil || r.Header.Get("Webhook-Signature") != want || r.URL.String() != c.cfg.URL {
+		c.t.Errorf("%s got %s with %v, want signed JSON at the receiver", r.URL, body, r.Header)
+	}
+
+	c.mu.Lock()
+	c.attempts++
+	status, fails := c.status[m.Tool]
+	if !fails {
+		status = http.StatusOK
+		c.got = append(c.got, m)
+	}
+	c.mu.Unlock()
+
+	if status == 0 {
+		<-r.Context().Done()
+		return nil, r.Context().Err()
+	}
+	return &http.Response{StatusCode: status, Header: http.Header{"Location": {"/other"}}, Body: http.NoBody}, nil
+}
+
+func (c *chat) answer(status map[string]int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.status = status
+}
+
+// wantAfter waits, and returns the messages that the receiver has taken meanwhile.
+func (c *chat) wantAfter(wait time.Duration, want int) []message {
+	c.t.Helper()
+	<-time.After(wait)
+	synctest.Wait()
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	got := c.got
+	c.got = nil
+	if len(got) != want {
+		c.t.Fatalf("within %v the receiver got %d messages, want %d: %v", wait, len(got), want, got)
+	}
+	return got
+}
+
+func TestTheLeaderTellsATeamOnce(t *testing.T) {
+	inChat(t, func(c *chat) {
+		c.follows.Store(true)
+		call, _ := c.Ask(c.bot, "refund", "900")
+		c.Ask(c.bot, "mail", "for no team")
+		c.wantAfter(5*time.Second, 0)
+
+		c.follows.Store(false)
+		want := "Agent `bot` asks to call `refund` (rule refunds). " +
+			"Read it and decide before 2 Mar 13:00 UTC: `bizra approve " + call[:12] + "`"
+		if got := c.wantAfter(pollInterval, 1)[0]; got.Text != want || got.Call != call {
+			c.t.Errorf("the message is %+v, want the text %q", got, want)
+		}
+
+		// A restart and a repeated request post nothing again, and a new request is posted at once.
+		c.stop()
+		c.start()
+		c.Ask(c.bot, "refund", "900")
+		c.wantAfter(90*time.Second, 0)
+		c.Ask(c.bot, "refund", "901")
+		c.wantAfter(pollInterval, 1)
+
+		c.stop()
+		c.cfg.Team = AllCalls
+		c.start()
+		c.wantAfter(pollInterval, 1)
+	})
+}
+
+func TestAFloodDelaysOnlyItsOwnAgent(t *testing.T) {
+	inChat(t, func(c *chat) {
+		for i := range PostsPerMinute + 3 {
+			c.Ask(c.bot, "refund", fmt.Sprint(i))
+		}
+		c.wantAfter(30*time.Second, PostsPerMinute)
+
+		c.Ask(c.Enroll("quiet", "shop"), "refund", "1")
+		c.wantAfter(30*time.Second, 1)
+		c.wantAfter(pollInterval, 3)
+	})
+}
+
+func TestAPostIsRepeatedUntilItArrives(t *testing.T) {
+	for _, status := range []int{0, http.StatusTemporaryRedirect, http.StatusNotFound, http.StatusBadGateway} {
+		inChat(t, func(c *chat) {
+			c.answer(map[string]int{"refund": status})
+			c.Ask(c.bot, "refund", "900")
+			c.wantAfter(10*time.Minute, 0)
+			c.answer(nil)
+			c.wantAfter(2*time.Minute, 1)
+
+			c.stop()
+			if log := c.log.String(); c.attempts > 20 || log == "" || strings.Contains(log, "s3cret") {
+				c.t.Errorf("status %d: %d attempts, want at most 20, and warnings without the URL:\n%s",
+					status, c.attempts, log)
+			}
+		})
+	}
+}
+
+func TestARefusedMessageHoldsUpNoOtherAndEndsWithItsCall(t *testing.T) {
+	inChat(t, func(c *chat) {
+		c.answer(map[string]int{"refund_x": http.StatusBadRequest})
+		c.Ask(c.bot, "refund_x", "1")
+		c.Ask(c.bot, "refund", "2")
+		c.wantAfter(pollInterval, 1)
+
+		c.wantAfter(time.Hour, 0)
+		c.answer(nil)
+		c.wantAfter(2*time.Minute, 0)
+	})
+}
+
+func TestANameCannotWriteInTheChat(t *testing.T) {
+	inChat(t, func(c *chat) {
+		c.Ask(c.Enroll("@all", "shop"), "refund`\n<!channel> [go](https://x.example)"+strings.Repeat("a", 900), "1")
+		got := c.wantAfter(pollInterval, 1)[0]
+		if strings.ContainsAny(got.Text, "@<[\n") || strings.Count(got.Text, "`") != 6 || len(got.Text) > 300 {
+			c.t.Errorf("the text is %q, want a short one without the agent's markup", got.Text)
+		}
+	})
+}
+
+// The vector is that of the reference libraries of Standard Webhooks.
+func TestSignature(t *testing.T) {
+	secret, err := ParseSecret("whsec_" + "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+	got := signature(secret, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`))
+	if want := "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="; err != nil || got != want {
+		t.Errorf("the signature is %s, %v; want %s", got, err, want)
+	}
+}

@@ -1,0 +1,55 @@
+package wire_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+func refundWith(text string) wire.Request {
+	salted := detached.Text{Text: text}
+	return wire.Request{Tool: "refund", Call: fmt.Sprintf("%x", salted.Sum()), Salt: fmt.Sprintf("%x", salted.Salt), Text: text}
+}
+
+func TestDetailsAreThoseThatTheIDCovers(t *testing.T) {
+	shownIn := func(scope string) wire.Request {
+		r := refundWith("x")
+		r.Call = (&memory.Store{Scope: "team:a", Text: (&detached.Text{Text: "x"}).Sum()}).Call()
+		r.Memory = &wire.RequestedMemory{Scope: scope}
+		return r
+	}
+
+	for _, c := range []struct {
+		request wire.Request
+		want    string // "" for an error
+	}{
+		{refundWith(`{"tool":"refund","args":{"amount":9007199254740993}}`), `{"amount":9007199254740993}`},
+		{refundWith(`{"tool":"lookup","args":{}}`), ""},
+		{refundWith("no JSON"), ""},
+		{refundWith(""), ""},
+		{shownIn("team:a"), `{"text":"x","scope":"team:a"}`},
+		{shownIn("person"), ""},
+	} {
+		got, err := c.request.Details()
+		if (err != nil) != (c.want == "") || (err == nil && string(got.Args) != c.want) {
+			t.Errorf("%+v has the details %s, %v; want %q", c.request, got, err, c.want)
+		}
+	}
+}
+
+func FuzzRequestDetails(f *testing.F) {
+	f.Add(`{"tool":"refund","args":{"amount":900}}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		r := refundWith(text)
+		if details, err := r.Details(); err == nil && details.Tool != r.Tool {
+			t.Errorf("%q shows the tool %q, want %q", text, details.Tool, r.Tool)
+		}
+		r.Text += " "
+		if _, err := r.Details(); err == nil {
+			t.Errorf("%q passes for the text %q", r.Text, text)
+		}
+	})
+}
