@@ -23,6 +23,7 @@ func TestAgentsCannotUseLogins(t *testing.T) {
 	}
 	stopped := []string{
 		"bizra log", "bizra ledger watch", "bizra session open s", "bizra submit a.json", "bizra bundle 7564d2",
+		"bizra constitution test a.yaml --since 7d", "bizra check --agent a ls",
 		"bizra log --context none --context acme/eu", "bizra log --grep --context=none", "bizra --context none log $x",
 		"BIZRA_CONTEXT=acme/eu bizra log --node http://a", "bizra log --node /ip4/10.0.0.1/tcp/4420",
 		"bizra --context none log --node unix:///var/lib/bizra/api.sock",

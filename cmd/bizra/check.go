@@ -1,42 +1,45 @@
 package main
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/service/rulebook"
 )
 
 type checkOptions struct {
-	clientOptions
+	judgeOptions
 	scoreOptions
 
-	constitution string
-	proof        string
+	proof           string
+	tool, arguments string
+	sessionContext  string
 }
 
 func newCheckCommand() *cobra.Command {
 	opts := &checkOptions{}
 	cmd := &cobra.Command{
-		Use:   "check (COMMAND | --proof FILE)",
-		Short: "Show what bizra would decide about a command or a proof",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if opts.proof != "" {
-				return takes()(cmd, args)
-			}
-			return takes("one shell command, in quotes")(cmd, args)
-		},
-		Long: `check shows what a shell command would do, and whether bizra would let an agent run it in this folder.
-It runs nothing and records nothing.
+		Use:   "check (COMMAND | --tool NAME | --proof FILE)",
+		Short: "Show what bizra would decide about a command, a call or a proof",
+		Args:  opts.checkArguments,
+		Long: `check shows what a shell command or a call of any tool would do, and whether bizra would let an agent
+make it in this folder. It names the rule that decides, and its layer. It runs nothing and records nothing.
+
+The call counts as the first of its session, with nothing used of any limit. To try several calls in a row, use
+"bizra constitution test --cases".
 
 With --proof, it judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan
 and --snr. It shows the rule and the scores that decide, and what would make the proof pass. It does not check whether
@@ -44,17 +47,20 @@ the agent is registered, the state of the session, or whether a person approved 
 
 Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
-  bizra check 'git push --force origin main'
+  bizra check --agent support-bot --tool refund --args '{"amount": 900}'
   bizra check --constitution policy.yaml 'dropdb shop'
+  bizra check --constitution rules.yaml --region --team support --tool refund
   bizra check --proof proof.json`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"constitution to use (file; default: the one in force)")
+	cmd.Flags().StringVar(&opts.tool, "tool", "", "`name` of the tool that is called")
+	cmd.Flags().StringVar(&opts.arguments, "args", "", "arguments of the tool, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.sessionContext, "session-context", "",
+		"what conditions read as context, as a `JSON` object")
 	cmd.Flags().StringVar(&opts.proof, "proof", "", "`file` with a proof to judge, or - for standard input")
 	opts.addScoreFlags(cmd)
-	opts.addNodeFlag(cmd)
+	opts.addJudgeFlags(cmd)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'",
 			err)
@@ -62,88 +68,152 @@ Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 	return cmd
 }
 
+func (opts *checkOptions) checkArguments(cmd *cobra.Command, args []string) error {
+	login, _ := cmd.Flags().GetString(contextFlag) // the root has this flag
+	switch {
+	case strings.HasPrefix(login, "{"):
+		return usagef("--context names a login: give the context of a condition with --session-context")
+	case opts.arguments != "" && opts.tool == "":
+		return usagef("--args needs --tool NAME")
+	case opts.tool != "" && (opts.proof != "" || len(args) > 0):
+		return usagef(`--tool takes no command and no proof: give its arguments as in --args '{"amount": 20}'`)
+	case opts.proof != "" || opts.tool != "":
+		return takes()(cmd, args)
+	default:
+		return takes("one shell command, in quotes")(cmd, args)
+	}
+}
+
 // errNotAllowed makes a command exit with the code for a refusal. The details are printed already.
 var errNotAllowed = fmt.Errorf("%w by the rules", errDenied)
 
-func (opts *checkOptions) run(cmd *cobra.Command, args []string) error {
+func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 	if opts.proof != "" {
 		return opts.checkProof(cmd)
 	}
+
+	call := &constitution.Case{Command: strings.Join(args, ""), Tool: opts.tool, At: time.Now()}
+	if call.Args, err = parseObjectFlag("args", opts.arguments); err != nil {
+		return err
+	}
+	if call.Context, err = parseObjectFlag("session-context", opts.sessionContext); err != nil {
+		return err
+	}
+
+	policy, err := opts.policy(cmd)
+	if err != nil {
+		return err
+	}
+	who, err := opts.agent(cmd, policy)
+	if err != nil {
+		return err
+	}
+	call.Who = *who
 
 	folder, err := os.Getwd()
 	if err != nil {
 		return err
 	}
-
-	policy, err := chosenPolicy(cmd, opts.constitution, policyHere)
+	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
+	ruled, err := rulebook.NewRehearsal(policy, folder, own).Decide(call)
 	if err != nil {
 		return err
 	}
 
-	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	judgment := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
-
-	result := struct {
-		Decision effect.Verdict  `json:"decision"`
-		Rule     string          `json:"rule"`
-		Message  string          `json:"message,omitempty"`
-		Part     string          `json:"part,omitempty"`
-		Effects  []effect.Effect `json:"effects"`
-	}{judgment.Verdict, judgment.Rule, judgment.Message, judgment.Part, judgment.Effects}
-	err = show(cmd, result, func(w io.Writer) { writeCheck(w, &judgment) })
-	if err == nil && judgment.Verdict != effect.Allow {
+	result := newCheckResult(&ruled)
+	if policy.SelectsAgents() {
+		result.Agent = who
+	}
+	err = show(cmd, result, result.writeTo)
+	if err == nil && ruled.Verdict != effect.Allow {
 		return errNotAllowed
 	}
 	return err
 }
 
-func writeCheck(w io.Writer, j *govern.RuleDecision) {
-	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%-9s %s\n", name, fmt.Sprintf(format, args...))
+func parseObjectFlag(name, text string) (pci.Value, error) {
+	value, err := govern.ParseInput([]byte(cmp.Or(text, "{}")))
+	if err != nil || value.Kind() != pci.ObjectKind {
+		return value, usagef(`--%s must be a JSON object without repeated names, such as '{"amount": 20}'`, name)
 	}
-	switch j.Verdict {
+	return value, nil
+}
+
+type checkResult struct {
+	Decision effect.Verdict  `json:"decision"`
+	Rule     string          `json:"rule"`
+	Message  string          `json:"message,omitempty"`
+	Part     string          `json:"part,omitempty"`
+	Effects  []effect.Effect `json:"effects"`
+	Layer    effect.Layer    `json:"layer,omitempty"`
+	Agent    *effect.Who     `json:"agent,omitempty"`  // only if the rules depend on it
+	By       []string        `json:"by,omitempty"`     // an approver must be all of these
+	Limits   []string        `json:"limits,omitempty"` // rules toward whose limits the call counts
+	Trials   []string        `json:"trials,omitempty"`
+}
+
+func newCheckResult(ruled *govern.RuleDecision) *checkResult {
+	result := &checkResult{
+		Decision: ruled.Verdict,
+		Rule:     ruled.Rule,
+		Message:  ruled.Message,
+		Part:     ruled.Part,
+		Effects:  ruled.Effects,
+	}
+	if ruled.Rule != "" {
+		result.Layer, _ = effect.SplitName(ruled.Rule)
+	}
+
+	for _, rule := range ruled.Asking {
+		if rule.By != "" && ruled.Verdict == effect.Ask && !slices.Contains(result.By, rule.By) {
+			result.By = append(result.By, rule.By)
+		}
+	}
+	for _, rule := range ruled.Counted {
+		if ruled.Verdict != effect.Deny {
+			result.Limits = append(result.Limits, rule.Name)
+		}
+	}
+	for _, rule := range ruled.Trials {
+		result.Trials = append(result.Trials, rule.Name)
+	}
+	return result
+}
+
+func (r *checkResult) writeTo(w io.Writer) {
+	line := func(name, text string) {
+		if text != "" {
+			fmt.Fprintf(w, "%-9s %s\n", name, visible(text))
+		}
+	}
+	switch r.Decision {
 	case effect.Allow:
 		line("decision", "allowed")
 	case effect.Ask:
-		line("decision", "waits for a person, by rule %s", j.Rule)
+		line("decision", "waits for a person, by rule "+r.Rule)
 	default:
-		line("decision", "denied by rule %s", j.Rule)
+		line("decision", "denied by rule "+r.Rule)
+	}
+
+	line("layer", string(r.Layer))
+	line("approver", strings.Join(r.By, " and "))
+	if who := r.Agent; who != nil {
+		line("agent", fmt.Sprintf("%s; owner: %s; teams: %s", cmp.Or(who.Name, who.Agent, "unnamed"),
+			cmp.Or(who.Owner, "none"), cmp.Or(strings.Join(who.Teams, ", "), "none")))
 	}
 
 	label := "effects"
-	for _, e := range j.Effects {
-		line(label, "%s", describe.Does(e))
+	for _, e := range r.Effects {
+		line(label, describe.Does(e))
 		label = ""
 	}
 
-	if j.Rule != "" {
-		line("matched", "%s", j.Part)
-		line("message", "%s", j.Message)
+	line("matched", r.Part)
+	line("message", r.Message)
+	for _, rule := range r.Limits {
+		line("limit", "counts toward "+rule+"; the region knows how much is left")
 	}
-}
-
-// chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it calls otherwise.
-func chosenPolicy(
-	cmd *cobra.Command, path string, otherwise func() (*settings.Policy, error),
-) (*settings.Policy, error) {
-	if path == "" {
-		return otherwise()
+	for _, rule := range r.Trials {
+		line("on trial", rule+" would apply")
 	}
-	c, err := readConstitution(cmd, path)
-	if err != nil {
-		return nil, err
-	}
-	return settings.PolicyOf(c), nil
-}
-
-// policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
-func policyHere() (*settings.Policy, error) {
-	gov, err := userdir.OpenGovernor()
-	if errors.Is(err, userdir.ErrNotSetUp) {
-		return settings.DefaultPolicy(), nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	return gov.Policy()
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 
@@ -10,10 +11,13 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -31,17 +35,28 @@ type shownDecision struct {
 	ToPass     []string             `json:"to_pass"`
 }
 
-// constitutionForProof returns the constitution in --constitution, or the one in force at the node.
-func (opts *checkOptions) constitutionForProof(cmd *cobra.Command) (*constitution.Constitution, error) {
-	if opts.constitution != "" {
-		return readConstitution(cmd, opts.constitution)
+// rulesForProof returns the constitution in --constitution, or what is in force at the node.
+func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*rulebook.InForce, error) {
+	if opts.isLocal() {
+		return nil, usagef("--proof: a region judges proofs, and it does not know the rules of a %s", opts.layer())
+	}
+	if opts.constitution != "" && !opts.region {
+		chosen, err := readConstitution(cmd, opts.constitution)
+		return &rulebook.InForce{Constitution: chosen, Region: &constitution.Layer{}}, err
 	}
 
-	_, doc, err := opts.dialForDocument(cmd)
+	rules, err := opts.fetchRules(cmd)
 	if err != nil {
 		return nil, fmt.Errorf("read the constitution in force (with --constitution FILE, no node is needed): %w", err)
 	}
-	return &doc.Constitution, nil
+	if opts.region {
+		file, err := readRules(cmd, opts.constitution, effect.RegionLayer, settings.PolicyOf(rules.Constitution))
+		if err != nil {
+			return nil, err
+		}
+		rules.Region = file.Layer
+	}
+	return rules, nil
 }
 
 // checkProof shows what a constitution decides about the proof in --proof, and what would pass.
@@ -50,7 +65,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 		return usagef("only one of the two, the constitution or the proof, can come from standard input")
 	}
 
-	chosen, err := opts.constitutionForProof(cmd)
+	rules, err := opts.rulesForProof(cmd)
 	if err != nil {
 		return err
 	}
@@ -60,7 +75,13 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 		return err
 	}
 
-	decision, err := gate.Predict(chosen, action, data, claims)
+	opts.who.Agent = cmp.Or(opts.who.Agent, claims.Sender)
+	if claims.Who, err = opts.agent(cmd, rules.Policy()); err != nil {
+		return err
+	}
+
+	chosen := rules.Constitution
+	decision, err := gate.Predict(chosen, action, data, claims, rules.Region.Rules...)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, errDenied, err)
 	}
@@ -165,8 +186,12 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 
 func writeStep(w io.Writer, v *fsm.StepDecision, mark func(bool) string) {
 	if r := v.RuleDecision; r != nil && r.Rule != "" {
-		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n",
-			r.Rule, r.Effect, r.Verdict, mark(v.Reason == ""))
+		matched := "the call"
+		if r.Effect != (effect.Effect{}) {
+			matched = fmt.Sprintf("%q", r.Effect)
+		}
+		fmt.Fprintf(w, "rules        %s matches %s and decides %s: %s\n",
+			r.Rule, matched, r.Verdict, mark(v.Reason == ""))
 	} else {
 		fmt.Fprintf(w, "rules        none matches: %s\n", mark(v.Reason == ""))
 	}

@@ -1,33 +1,36 @@
 package main
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/service/rulebook"
 	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newConstitutionCommand() *cobra.Command {
-	return group("constitution", "Show and test a constitution, and put it in force",
+	return group("constitution", "Show and test the rules for agents, and put them in force",
 		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
-part of the federation document; "bizra constitution apply" puts a changed one in force.`,
+part of the federation document. Three further layers can add rules, but weaken none: a region's (--region), your own
+on this machine (--person), and the file bizra.yaml in a project (--project).`,
 		`  bizra constitution show > policy.yaml
-  bizra constitution test policy.yaml --cases cases/
-  bizra constitution apply policy.yaml`,
-		newConstitutionShowCommand(), newConstitutionTestCommand(), newConstitutionUseCommand())
+  bizra constitution test policy.yaml --since 7d
+  bizra constitution apply policy.yaml
+  bizra constitution apply --region rules.yaml`,
+		newConstitutionShowCommand(), newConstitutionTestCommand(), newConstitutionApplyCommand())
 }
 
 type constitutionShowOptions struct {
-	clientOptions
+	layerOptions
 
 	builtIn bool
 }
@@ -36,125 +39,95 @@ func newConstitutionShowCommand() *cobra.Command {
 	opts := &constitutionShowOptions{}
 	cmd := &cobra.Command{
 		Use:   "show",
-		Short: "Print the constitution in force, or the default one",
+		Short: "Print the rules in force, or the default constitution",
 		Args:  takes(),
-		Long: `show prints a constitution in a form that "bizra constitution apply" takes. A region keeps no comments,
-so the one in force is printed as JSON, which is valid YAML.`,
-		Example: "  bizra constitution show\n  bizra constitution show --default > policy.yaml",
-		RunE:    opts.run,
+		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
+takes. Comments are not kept.`,
+		Example: `  bizra constitution show
+  bizra constitution show --region > rules.yaml
+  bizra constitution show --default > policy.yaml`,
+		RunE: opts.run,
 	}
 
-	opts.addNodeFlag(cmd)
+	opts.addLayerFlags(cmd, "print")
 	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, with its comments")
 	return cmd
 }
 
 func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
-	if opts.builtIn && !asJSON(cmd) {
-		_, err := cmd.OutOrStdout().Write(constitution.DefaultText())
+	text, err := opts.canonical(cmd)
+	switch {
+	case err != nil:
+	case asJSON(cmd):
+		text = append(text, '\n')
+	case opts.builtIn:
+		text = constitution.DefaultText()
+	default:
+		text, err = rulebook.YAML(text)
+	}
+	if err != nil {
 		return err
 	}
 
-	shown := builtInConstitution()
-	if !opts.builtIn {
-		_, doc, err := opts.dialForDocument(cmd)
-		if err != nil {
-			return fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
-		}
-		shown = &doc.Constitution
-	}
-
-	text := shown.Canonical()
-	if !asJSON(cmd) {
-		text = must(json.MarshalIndent(json.RawMessage(text), "", "  "))
-	}
-
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", text)
+	_, err = cmd.OutOrStdout().Write(text)
 	return err
 }
 
-func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
+// canonical returns the chosen layer in its canonical form.
+func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, error) {
+	switch {
+	case opts.builtIn && opts.layer() != effect.FederationLayer:
+		return nil, usagef("--default: a %s has no default rules", opts.layer())
+	case opts.builtIn:
+		return builtInConstitution().Canonical(), nil
+	case opts.person:
+		policy, err := policyHere()
+		if err != nil {
+			return nil, err
+		}
+		return constitution.Stack(policy.Person).Canonical(), nil
+	case opts.project:
+		return opts.projectRules(cmd)
+	}
 
-// readConstitutionText reads a constitution's file, or standard input for "-".
-func readConstitutionText(cmd *cobra.Command, path string) ([]byte, error) {
-	return readBounded(cmd, path, constitution.DocumentBytesMax, "constitution",
-		"`bizra constitution show --default` prints one to start from")
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
+	}
+	if opts.region {
+		return rules.Region.Canonical(), nil
+	}
+
+	if added := len(rules.Region.Rules); added > 0 {
+		note(cmd, "Region %s adds %s: see `bizra constitution show --region`.",
+			rules.Answer.Region, format.Count(added, "rule", "rules"))
+	}
+	return rules.Constitution.Canonical(), nil
 }
 
-// readConstitution reads and checks a constitution. The error lists its mistakes with line and column.
-func readConstitution(cmd *cobra.Command, path string) (*constitution.Constitution, error) {
-	text, err := readConstitutionText(cmd, path)
+func (opts *constitutionShowOptions) projectRules(cmd *cobra.Command) ([]byte, error) {
+	path := projectRulesPath()
+	info, err := os.Lstat(path)
+	if err != nil {
+		note(cmd, "There is no %s.", format.Tilde(path))
+		return constitution.Stack().Canonical(), nil //nolint:nilerr // a project needs no rules
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s must be a regular file, and no link", path)
+	}
+
+	file, err := opts.readLayer(cmd, path)
 	if err != nil {
 		return nil, err
 	}
-	c, err := constitution.Parse(text)
-	if err != nil {
-		err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
-			path, err)
-		return nil, userfile.Misread(path, text, userfile.Constitution, err)
-	}
-	return c, nil
+	return file.Layer.Canonical(), nil
 }
 
-type lintReport struct {
-	File       string                `json:"file"`
-	Valid      bool                  `json:"valid"`
-	PolicyHash string                `json:"policy_hash,omitempty"`
-	Rules      int                   `json:"rules"`
-	Spending   budget.Limits         `json:"spending,omitzero"`
-	Problems   constitution.Problems `json:"problems"`
+func projectRulesPath() string {
+	return filepath.Join(settings.WorkingProject(), settings.FileProjectRules)
 }
 
-func runConstitutionLint(cmd *cobra.Command, args []string) error {
-	text, err := readConstitutionText(cmd, args[0])
-	if err != nil {
-		return err
-	}
-	if err := userfile.Misread(args[0], text, userfile.Constitution, nil); err != nil {
-		return err
-	}
-
-	c, err := constitution.Parse(text)
-	problems, faulty := errors.AsType[constitution.Problems](err)
-	report := lintReport{File: args[0], Problems: append(constitution.Problems{}, problems...)}
-	switch {
-	case err == nil:
-		report.Valid = true
-		report.PolicyHash = c.PolicyHash()
-		report.Rules = len(c.Rules)
-		report.Spending = c.Spending
-	case !faulty:
-		return err
-	}
-
-	if err := show(cmd, report, report.writeTo); err != nil {
-		return err
-	}
-	if !report.Valid {
-		return fmt.Errorf("%s has %s and cannot be adopted", args[0], format.Count(len(problems), "fault", "faults"))
-	}
-
-	noteLostRules(cmd, args[0], builtInConstitution(), c)
-	return nil
-}
-
-func (r *lintReport) writeTo(w io.Writer) {
-	for _, p := range r.Problems {
-		place := r.File
-		if p.Line > 0 {
-			place = fmt.Sprintf("%s:%d:%d", r.File, p.Line, p.Column)
-		}
-		if p.Path != "" {
-			place += ": " + p.Path
-		}
-		fmt.Fprintf(w, "%s: %s\n", place, p.Message)
-	}
-
-	if r.Valid {
-		fmt.Fprintf(w, "%s is valid: %d rules, policy hash %s\n", r.File, r.Rules, r.PolicyHash)
-	}
-	writeSpending(w, r.Spending)
-}
+func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
 
 func writeSpending(w io.Writer, limits budget.Limits) {
 	if shown := settings.ShowLimits(limits); shown != nil {

@@ -1,164 +1,255 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
+	"io"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/rulebook"
 	"github.com/bizra/bizra/service/settings"
 )
 
 type constitutionTestOptions struct {
+	layerOptions
+
 	cases string
+	since string
 }
 
 func newConstitutionTestCommand() *cobra.Command {
 	opts := &constitutionTestOptions{}
 	cmd := &cobra.Command{
-		Use:   "test FILE|- [--cases DIR]",
-		Short: "Check a constitution for mistakes, and test it with cases",
+		Use:   "test FILE|- [--cases PATH | --since TIME]",
+		Short: "Check rules for mistakes, and try them on cases or past calls",
 		Args:  takes("a constitution"),
-		Long: `test checks whether a region could adopt a constitution. It prints each fault with line and column, or
-else the policy hash that proofs must carry. Spacing, comments and the order of fields do not change that hash.
+		Long: `test checks a file of rules, and compiles its conditions. It prints each fault with line and column, and
+warns of rules that can never match. For a constitution, it prints the policy hash that proofs must carry.
 
-With --cases, it decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an
-unexpected decision. It also lists the rules that decided no case, because no case would fail if you removed them.
-Each file has a list of cases:
+With --cases, it decides about the calls in a file, or in all *.yaml and *.yml below a folder. It lists those with an
+unexpected decision, and the rules that decided no case. The calls of one file run in order:
 
-  - name: deletes the home folder
-    expect: deny              # allow, ask or deny
-    rule: home-or-system        # optional: the rule that should decide
-    effects:
-      - {does: delete, what: files, where: home, whole: true}
-  - name: overwrites the main branch
-    expect: deny
-    command: git push --force origin main    # judged in this folder, as by "bizra check"
+  - expect: ask               # allow, ask or deny
+    rule: payment             # optional: the rule that should decide
+    tool: refund
+    args: {amount: 900}
+    agent: support-bot        # optional, like owner, teams, context, session and at
+  - expect: deny
+    command: git push --force origin main
 
-The exit code is 1 if there is a fault, or if a decision is not the expected one.`,
-		Example: `  bizra constitution test policy.yaml --cases cases/
-  bizra constitution test policy.yaml`,
+With --since, it judges your region's recorded calls by the rules in force and by the file, and counts the decisions
+that change. The ledger has no arguments, so a new condition or sum gives "unknown". Try those with "trial: true".
+
+The exit code is 1 if there is a fault, or if a case has an unexpected decision.`,
+		Example: `  bizra constitution test policy.yaml
+  bizra constitution test policy.yaml --cases cases/
+  bizra constitution test --region rules.yaml --since 7d`,
 		RunE: opts.run,
 	}
 
-	cmd.Flags().StringVar(&opts.cases, "cases", "", "folder with the cases")
+	cmd.Flags().StringVar(&opts.cases, "cases", "", "`path` of a file or a folder with cases")
+	cmd.Flags().StringVar(&opts.since, "since", "", "replay the region's calls since this `time`: 2h, 7d or a date")
+	opts.addLayerFlags(cmd, "the file has")
 	return cmd
 }
 
-// caseReport is the result of a folder of cases.
-type caseReport struct {
-	OK          bool         `json:"ok"`
-	Cases       int          `json:"cases"`
-	Failed      []failedCase `json:"failed"`
-	UnusedRules []string     `json:"unused_rules"`
-}
-
-type failedCase struct {
-	File    string         `json:"file"`
-	Line    int            `json:"line"`
-	Name    string         `json:"name"`
-	Expect  effect.Verdict `json:"expect"`
-	Decided effect.Verdict `json:"decided"`
-	Rule    string         `json:"rule,omitempty"` // rule that decided
-	Message string         `json:"message"`
-}
-
 func (opts *constitutionTestOptions) run(cmd *cobra.Command, args []string) error {
-	if !isGiven(cmd, "cases") {
-		return runConstitutionLint(cmd, args)
+	path := args[0]
+	switch {
+	case isGiven(cmd, "since") && isGiven(cmd, "cases"):
+		return usagef("give either --cases or --since")
+	case isGiven(cmd, "since"):
+		return opts.dryRun(cmd, path)
+	case isGiven(cmd, "cases"):
+		return opts.testCases(cmd, path)
+	default:
+		return opts.lint(cmd, path)
 	}
+}
 
-	chosen, err := readConstitution(cmd, args[0])
+type lintReport struct {
+	File       string                `json:"file"`
+	Layer      effect.Layer          `json:"layer"`
+	Valid      bool                  `json:"valid"`
+	PolicyHash string                `json:"policy_hash,omitempty"`
+	Rules      int                   `json:"rules"`
+	Spending   budget.Limits         `json:"spending,omitzero"`
+	Problems   constitution.Problems `json:"problems"`
+	Warnings   constitution.Problems `json:"warnings,omitempty"`
+}
+
+func (opts *constitutionTestOptions) lint(cmd *cobra.Command, path string) error {
+	report := &lintReport{File: path, Layer: opts.layer(), Problems: constitution.Problems{}}
+	file, err := opts.readLayer(cmd, path)
+	if errors.As(err, &report.Problems) {
+		faults := format.Count(len(report.Problems), "fault", "faults")
+		return cmp.Or(show(cmd, report, report.writeTo), fmt.Errorf("%s has %s and cannot be adopted", path, faults))
+	}
 	if err != nil {
 		return err
 	}
 
-	info, err := os.Stat(opts.cases)
-	isFile := err == nil && !info.IsDir()
-	if isFile || errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("--cases %s is not a folder: put the files *.yaml with the cases into one", opts.cases)
+	report.Valid = true
+	report.Rules = len(file.Layer.Rules)
+	report.Warnings = file.Warnings
+	noteWarnings(cmd, path, file)
+	if whole := file.Constitution; whole != nil {
+		report.PolicyHash = whole.PolicyHash()
+		report.Spending = whole.Spending
+		noteLostRules(cmd, path, builtInConstitution(), whole)
+	}
+	return show(cmd, report, report.writeTo)
+}
+
+func (r *lintReport) writeTo(w io.Writer) {
+	for _, problem := range r.Problems {
+		fmt.Fprintf(w, "%s: %s\n", placeOfProblem(r.File, problem), visible(problem.Message))
 	}
 
-	cases, err := constitution.ReadCases(os.DirFS(opts.cases))
+	rules := format.Count(r.Rules, "rule", "rules")
+	if r.PolicyHash != "" {
+		fmt.Fprintf(w, "%s is valid: %s, policy hash %s\n", r.File, rules, r.PolicyHash)
+	} else if r.Valid {
+		fmt.Fprintf(w, "%s is valid: %s of a %s\n", r.File, rules, r.Layer)
+	}
+	writeSpending(w, r.Spending)
+}
+
+func (opts *constitutionTestOptions) testCases(cmd *cobra.Command, path string) error {
+	file, err := opts.readLayer(cmd, path)
+	if err != nil {
+		return err
+	}
+	noteWarnings(cmd, path, file)
+
+	cases, err := opts.readCases(cmd)
 	if err != nil {
 		return fmt.Errorf("read the cases of %s: %w", opts.cases, err)
 	}
 
-	if err := addEffects(cases, chosen); err != nil {
-		return err
-	}
-
-	results := chosen.Run(cases)
-	report := caseReport{
-		Cases:       len(cases),
-		Failed:      []failedCase{},
-		UnusedRules: append([]string{}, chosen.Unused(results)...),
-	}
-
-	text, ok := constitution.Report(results)
-	report.OK = ok
-	for _, r := range results {
-		if !r.OK {
-			report.Failed = append(report.Failed, failedCase{
-				File:    r.Case.File,
-				Line:    r.Case.Line,
-				Name:    r.Case.Name,
-				Expect:  r.Case.Expect,
-				Decided: r.Decision.Verdict,
-				Rule:    r.Rule,
-				Message: r.String(),
-			})
-		}
-	}
-
-	if len(report.UnusedRules) > 0 {
-		text += report.describeUnused()
-	}
-
-	err = showf(cmd, report, "%s\n", text)
-	if err == nil && !ok {
-		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), len(cases))
-	}
-	return err
-}
-
-// addEffects gives each case with a command the effects that the guard finds in it.
-func addEffects(cases []constitution.Case, chosen *constitution.Constitution) error {
 	folder, err := os.Getwd()
 	if err != nil {
 		return err
 	}
-
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	judge := govern.NewJudge(settings.PolicyOf(chosen))
-	for i := range cases {
-		if command := cases[i].Command; command != "" {
-			cases[i].Effects = judge.CheckCommand(command, folder, own).Effects
-		}
+	report, err := file.Test(cases, folder, own)
+	if err != nil {
+		return err
 	}
-	return nil
+
+	err = show(cmd, report, func(w io.Writer) { writeCaseReport(w, report) })
+	if err == nil && !report.OK {
+		err = fmt.Errorf("%d of %d cases have an unexpected decision", len(report.Failed), report.Cases)
+	}
+	return err
 }
 
-// describeUnused names the user's own rules that decided no case. It only counts the built-in ones.
-func (report *caseReport) describeUnused() (text string) {
+func (opts *constitutionTestOptions) readCases(cmd *cobra.Command) ([]constitution.Case, error) {
+	if info, err := os.Stat(opts.cases); err == nil && info.IsDir() {
+		return constitution.ReadCases(os.DirFS(opts.cases))
+	}
+
+	text, err := readBounded(cmd, opts.cases, constitution.DocumentBytesMax, "file of cases",
+		"name a file with a list of cases, or a folder of such files")
+	if err != nil {
+		return nil, err
+	}
+	return constitution.ParseCases(opts.cases, text)
+}
+
+// writeCaseReport names the user's own rules that decided no case. It only counts the built-in ones.
+func writeCaseReport(w io.Writer, report *rulebook.CaseReport) {
+	for _, failed := range report.Failed {
+		fmt.Fprintln(w, visible(failed.Message))
+	}
+	fmt.Fprintf(w, "%d of %d cases are decided as expected\n", report.Cases-len(report.Failed), report.Cases)
+
 	builtIn := settings.DefaultPolicy().Rules
 	own := slices.DeleteFunc(slices.Clone(report.UnusedRules), func(name string) bool {
 		return slices.ContainsFunc(builtIn, func(r effect.Rule) bool { return r.Name == name })
 	})
-
 	if len(own) > 0 {
-		text += "\nrules that decided no case: " + strings.Join(own, ", ")
+		fmt.Fprintf(w, "rules that decided no case: %s\n", strings.Join(own, ", "))
 	}
 	if others := len(report.UnusedRules) - len(own); others > 0 {
-		text += fmt.Sprintf("\nbuilt-in rules that decided no case: %d; --json lists them", others)
+		fmt.Fprintf(w, "built-in rules that decided no case: %d; --json lists them\n", others)
 	}
-	return text
+}
+
+func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (err error) {
+	if opts.isLocal() {
+		return usagef("--since is for rules that a region applies; try this file on your past sessions with: "+
+			"bizra replay --%s --constitution %s", opts.layer(), format.Shell(path))
+	}
+
+	run := &rulebook.DryRun{Until: time.Now()}
+	if run.Since, err = parseTimeFlag("since", opts.since); err != nil {
+		return err
+	}
+
+	region, err := opts.dialRegion(cmd)
+	if err != nil {
+		return err
+	}
+	inForce, err := rulebook.Fetch(cmd.Context(), region)
+	if err != nil {
+		return err
+	}
+	file, err := readRules(cmd, path, opts.layer(), settings.PolicyOf(inForce.Constitution))
+	if err != nil {
+		return err
+	}
+	if run.Agents, err = rulebook.Agents(cmd.Context(), region); err != nil {
+		return err
+	}
+
+	file.CheckNames(run.Agents)
+	noteWarnings(cmd, path, file)
+	if slices.ContainsFunc(file.Layer.Rules, func(rule effect.Rule) bool { return rule.Trial }) {
+		note(cmd, "Rules on trial change no decision. To see what they would change, remove `trial: true`.")
+	}
+
+	run.InForce = inForce.Policy()
+	run.Next = inForce.With(file)
+	impact, err := run.Run(cmd.Context(), region.Calls(opts.token))
+	if err != nil {
+		return err
+	}
+	return show(cmd, impact, func(w io.Writer) { writeImpact(w, impact) })
+}
+
+func writeImpact(w io.Writer, impact *rulebook.Impact) {
+	fmt.Fprintf(w, "%s: %d would be decided differently, unknown for %d\n",
+		format.Count(impact.Calls, "call", "calls"), impact.Changed, impact.Unknown)
+	if impact.Behind != nil {
+		fmt.Fprintln(w, impact.Behind)
+	}
+
+	if len(impact.Changes) > 0 {
+		fmt.Fprintln(w, "\nCALLS\tCHANGE\tRULE\tAGENT\tTOOL\tENTRY")
+	}
+	for _, change := range impact.Changes {
+		what := fmt.Sprintf("%s to %s", change.From, change.To)
+		if change.Unknown != "" {
+			what = "unknown: " + change.Unknown
+		}
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\n",
+			change.Calls, what, change.Rule, visible(change.Agent), visible(change.Tool), change.Example)
+	}
+
+	if impact.Unknown > 0 {
+		fmt.Fprintln(w, "\nThe ledger has no arguments. To learn more, apply a new rule with `trial: true`,\n"+
+			"or try calls with --cases.")
+	}
 }

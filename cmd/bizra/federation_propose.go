@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/rulebook"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -202,6 +203,13 @@ func (opts *operatorOptions) propose(
 
 // proposeAs proposes the next document, and prints the result.
 func proposeAs(cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document) error {
+	// A document may come from a file or another region. A fault that is in force must not block other changes.
+	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
+		if err := rulebook.CheckConditions(next.Constitution.Rules); err != nil {
+			return fmt.Errorf("%w; correct the constitution, and check it with `bizra constitution test`", err)
+		}
+	}
+
 	p, err := operator.Propose(cmd.Context(), was, next)
 	if err != nil {
 		return err

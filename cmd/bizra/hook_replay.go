@@ -50,11 +50,11 @@ as the hook does. The hook denies an event that it cannot read. If no line is an
 }
 
 func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) {
-	policy, err := chosenPolicy(cmd, opts.constitution, func() (*settings.Policy, error) {
-		return settings.DefaultPolicy(), nil
-	})
-	if err != nil {
-		return err
+	chosen := builtInConstitution()
+	if opts.constitution != "" {
+		if chosen, err = readConstitution(cmd, opts.constitution); err != nil {
+			return err
+		}
 	}
 
 	in, err := openInput(cmd, args[0])
@@ -66,7 +66,7 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
-	unread, err := replayTo(out, cmd.ErrOrStderr(), govern.NewJudge(policy), in)
+	unread, err := replayTo(out, cmd.ErrOrStderr(), govern.NewJudge(settings.PolicyOf(chosen)), in)
 	if errors.Is(err, errNoEvents) {
 		var text []byte
 		if args[0] != "-" {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -192,6 +193,10 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		switch f.Name {
 		case "operator-key", "cosigner", nodeFlag, tokenFlag, contextFlag, "json", "yes", "timeout":
+			return
+		}
+		if f.Value.Type() == "bool" { // a word after it would be an argument
+			line += " --" + strings.TrimSuffix(f.Name+"="+f.Value.String(), "=true")
 			return
 		}
 		for _, v := range valuesOf(f) {

@@ -22,9 +22,10 @@ import (
 )
 
 type replayOptions struct {
-	folder       string
-	list         bool
-	constitution string
+	judgeOptions
+
+	folder string
+	list   bool
 }
 
 func newReplayCommand() *cobra.Command {
@@ -34,12 +35,13 @@ func newReplayCommand() *cobra.Command {
 		Short: "Show what the guard would have done in your past sessions",
 		Args:  cobra.ArbitraryArgs,
 		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would
-have denied or asked about. It runs nothing, records nothing and sends nothing. It works before "bizra up".
+have denied or asked about. It runs nothing, records nothing and sends no call. It works before "bizra up".
 
 Without files, it reads all transcripts in ~/.claude and ~/.codex, or in $CLAUDE_CONFIG_DIR and $CODEX_HOME. A FILE
 may be a folder of transcripts. Calls of subagents count. A call that is in several transcripts counts once.
 
 The guard reads each project as it is today, so it cannot know what was committed at the time of a call.
+Conditions see that time, and the earlier calls of the transcript. Calls do not add up toward limits.
 Credentials in the output are masked.`,
 		Example: `  bizra replay
   bizra replay --list                              # every question and denial
@@ -50,18 +52,21 @@ Credentials in the output are masked.`,
 
 	cmd.Flags().StringVar(&opts.folder, "folder", "", "judge the transcripts as if their project were in this folder")
 	cmd.Flags().BoolVar(&opts.list, "list", false, "list every question and denial, with its whole command")
-	cmd.Flags().StringVar(&opts.constitution, "constitution", "",
-		"constitution to use (file; default: the one in force)")
+	opts.addJudgeFlags(cmd)
 	return cmd
 }
 
 func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
-	policy, err := chosenPolicy(cmd, opts.constitution, policyHere)
+	policy, err := opts.policy(cmd)
 	if err != nil {
 		return err
 	}
 
 	history := hook.History{Judge: govern.NewJudge(policy), List: opts.list}
+	if history.Who, err = opts.agent(cmd, policy); err != nil {
+		return err
+	}
+
 	history.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := opts.folder; folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {

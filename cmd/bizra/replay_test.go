@@ -140,3 +140,22 @@ func TestReplayFindsTranscripts(t *testing.T) {
 		t.Errorf("the home has %v, want only the transcripts (%v)", left, err)
 	}
 }
+
+func TestReplayKnowsAgentTimeAndEarlierCalls(t *testing.T) {
+	home := newUser(t)
+	t.Chdir(home)
+	line := func(command, year string) string {
+		return `{"timestamp":"` + year + `-01-01T10:00:00Z",` + fmt.Sprintf(pastCall, home, command)[1:] + "\n"
+	}
+	plantFiles(t, home, map[string]string{
+		"past.jsonl": line("ls a", "2020") + line("ls b", "2020") + line("ls c", "2021"),
+		"mine.yaml":  `rules: [{name: r, deny: {who: "team:a"}, when: "size(earlier) > 0 && now.getFullYear() == 2020"}]`,
+	})
+
+	for team, want := range map[string]string{"a": `"calls":3,"asked":0,"denied":1`, "b": `"denied":0`} {
+		got := outputOf(t, "", "replay", "--json", "--person", "--constitution", "mine.yaml", "--team", team, "past.jsonl")
+		if !strings.Contains(got, want) {
+			t.Errorf("replayed as team %s: got %s, want %s", team, got, want)
+		}
+	}
+}

@@ -1,81 +1,45 @@
 package constitution
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/pci"
 )
 
 // CasesMax is the most cases in a folder.
 const CasesMax = 20_000
 
-// Case has the effects of a call, and the decision that the rules should make.
+// Case is a call, and the decision that the rules should make about it.
 type Case struct {
-	File    string // slash-separated, within the folder
-	Line    int
-	Name    string
-	Command string // a shell command in place of Effects, which the caller must then find and set
+	File   string // slash-separated, within the folder
+	Line   int
+	Name   string // may be ""
+	Expect effect.Verdict
+	Rule   string // the rule that should decide; "" means any
+
+	// A case has a command, or a tool with its arguments, or else effects.
+	Command string
+	Tool    string
+	Args    pci.Value // an object
 	Effects []effect.Effect
-	Expect  effect.Verdict
-	Rule    string // the rule that should decide; "" means any
-}
 
-// Result is a case and the decision that the rules made.
-type Result struct {
-	Case     Case
-	Decision effect.Decision
-	Rule     string // that decided; "" if none did
-	OK       bool
-}
-
-// String names the case, the decision and the decision expected.
-func (r Result) String() string {
-	by := func(rule string) string {
-		if rule == "" {
-			return ""
-		}
-		return " by rule " + rule
-	}
-	return fmt.Sprintf("%s:%d: %s: %s%s, want %s%s",
-		r.Case.File, r.Case.Line, r.Case.Name, r.Decision.Verdict, by(r.Rule), r.Case.Expect, by(r.Case.Rule))
-}
-
-// Run applies the rules to each case. The results are in the same order.
-func (c *Constitution) Run(cases []Case) []Result {
-	results := make([]Result, len(cases))
-	for i, one := range cases {
-		r := Result{Case: one, Decision: effect.Decide(c.Rules, effect.Call{Effects: one.Effects})}
-		if r.Decision.Rule >= 0 {
-			r.Rule = c.Rules[r.Decision.Rule].Name
-		}
-		r.OK = r.Decision.Verdict == one.Expect && (one.Rule == "" || one.Rule == r.Rule)
-		results[i] = r
-	}
-	return results
-}
-
-// Unused returns the rules that decided no case, in the order of the document. No case would fail without them.
-func (c *Constitution) Unused(results []Result) []string {
-	var unused []string
-	for i := range c.Rules {
-		name := c.Rules[i].Name
-		if !slices.ContainsFunc(results, func(r Result) bool { return r.Rule == name }) {
-			unused = append(unused, name)
-		}
-	}
-	return unused
+	Who     effect.Who
+	Context pci.Value // an object
+	Session string
+	At      time.Time
 }
 
 var errNoCases = errors.New("no cases found: put them into files named *.yaml or *.yml")
 
-// ReadCases reads all files *.yaml and *.yml of a file system, sorted by name. Each file has a list of cases with the
-// fields name, expect (allow, ask or deny), effects or command and, optionally, rule. It is an error if there are no
-// cases. The error is [Problems] if a file has faults.
+// ReadCases reads all files *.yaml and *.yml of a file system with [ParseCases], sorted by name. It is an error if
+// there are no cases.
 func ReadCases(fsys fs.FS) ([]Case, error) {
 	var cases []Case
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
@@ -94,20 +58,12 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 			return fmt.Errorf("read %s: %w", name, err)
 		}
 
-		found, problems := parseCases(text)
-		if err := problems.orNil(); err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-
-		for i := range found {
-			found[i].File = name
-		}
-
+		found, err := ParseCases(name, text)
 		cases = append(cases, found...)
 		if len(cases) > CasesMax {
 			return fmt.Errorf("more than %d cases", CasesMax)
 		}
-		return nil
+		return err
 	})
 	if err == nil && len(cases) == 0 {
 		err = errNoCases
@@ -115,61 +71,142 @@ func ReadCases(fsys fs.FS) ([]Case, error) {
 	return cases, err
 }
 
-func parseCases(data []byte) ([]Case, Problems) {
+// ParseCases parses a file with a list of at least one case; docs/guides/constitution.md has their fields. The error
+// wraps [Problems].
+func ParseCases(file string, data []byte) ([]Case, error) {
 	root, problems := parseYAML(data)
-	if len(problems) > 0 {
-		return nil, problems
-	}
-	if root.kind != listNode {
-		message := fmt.Sprintf(
+	parser := &reader{problems: problems}
+	var cases []Case
+	switch {
+	case len(problems) > 0:
+	case root.kind != listNode:
+		parser.fault(root, "",
 			"must be a sequence of cases, not %s: keep constitutions and other files out of this folder", root.what())
-		return nil, Problems{{Line: 1, Column: 1, Message: message}}
+	case len(root.values) == 0:
+		parser.fault(root, "", "no cases found: the list is empty")
+	default:
+		for i, n := range parser.sequence(root, "", CasesMax) {
+			one := parser.readCase(n, fmt.Sprintf("[%d]", i))
+			one.File = file
+			cases = append(cases, one)
+		}
 	}
 
-	parser := &reader{}
-	elems := parser.sequence(root, "", CasesMax)
-	cases := make([]Case, 0, len(elems))
-	for i, e := range elems {
-		m := parser.mapping(e, fmt.Sprintf("[%d]", i), "name", "expect", "rule", "effects", "command")
-		if m == nil {
-			continue
-		}
-
-		c := Case{Line: e.at.line}
-		m.required("name", "expect")
-		m.text("name", &c.Name, MessageBytesMax)
-		m.text("rule", &c.Rule, NameBytesMax)
-		var expect string
-		m.text("expect", &expect, NameBytesMax)
-		if expect != "" {
-			c.Expect = effect.Verdict(expect)
-			if c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
-				parser.fault(m.get("expect"), m.field("expect"), "%q is not a decision: it must be allow, ask or deny",
-					shortened(expect))
-			}
-		}
-
-		if c.Expect == effect.Allow && c.Rule != "" {
-			parser.fault(m.get("rule"), m.field("rule"), "no rule allows a call: leave the field out")
-		}
-
-		c.Command, c.Effects = m.call()
-		cases = append(cases, c)
+	if err := parser.problems.orNil(); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-
-	return cases, parser.problems
+	return cases, nil
 }
 
-// call returns what a case is about: a command, or else effects.
-func (m *mapping) call() (command string, effects []effect.Effect) {
-	m.text("command", &command, DocumentBytesMax)
-	effects = m.effects()
-	if command == "" {
-		m.required("effects")
-	} else if len(effects) > 0 {
-		m.r.fault(m.get("effects"), m.field("effects"), "a case has a command or effects, not both")
+func (r *reader) readCase(n *node, path string) Case {
+	one := Case{Line: n.at.line}
+	m := r.mapping(n, path, "name", "expect", "rule", "tool", "args", "command", "effects",
+		"agent", "owner", "teams", "context", "session", "at")
+	if m == nil {
+		return one
 	}
-	return command, effects
+
+	m.text("name", &one.Name, MessageBytesMax)
+	m.readExpectation(&one)
+	m.readCall(&one)
+
+	m.text("agent", &one.Who.Agent, PatternBytesMax)
+	m.text("owner", &one.Who.Owner, PatternBytesMax)
+	one.Who.Teams = m.texts("teams", effect.TeamsMax, effect.TeamBytesMax)
+	for _, team := range one.Who.Teams {
+		if err := effect.CheckTeam(team); err != nil {
+			r.fault(m.get("teams"), m.field("teams"), "%v", err)
+		}
+	}
+
+	one.Context = m.object("context")
+	m.text("session", &one.Session, PatternBytesMax)
+	one.At = m.timeOfCase()
+	return one
+}
+
+func (m *mapping) readExpectation(one *Case) {
+	m.required("expect")
+	m.text("expect", (*string)(&one.Expect), NameBytesMax)
+	m.text("rule", &one.Rule, RuleBytesMax)
+
+	if !slices.Contains([]effect.Verdict{"", effect.Allow, effect.Ask, effect.Deny}, one.Expect) {
+		m.r.fault(m.get("expect"), m.field("expect"), "%q is not a decision: it must be allow, ask or deny", one.Expect)
+	}
+	if one.Expect == effect.Allow && one.Rule != "" {
+		m.r.fault(m.get("rule"), m.field("rule"), "no rule allows a call: leave the field out")
+	}
+}
+
+func (m *mapping) readCall(one *Case) {
+	m.text("command", &one.Command, DocumentBytesMax)
+	m.text("tool", &one.Tool, PatternBytesMax)
+	one.Args = m.object("args")
+	one.Effects = m.effects()
+
+	given := slices.DeleteFunc([]string{"tool", "command", "effects"}, func(name string) bool {
+		return m.get(name) == nil
+	})
+	if len(given) != 1 {
+		m.r.fault(m.n, m.path, "must have exactly one of tool, command and effects")
+	} else if args := m.get("args"); args != nil && given[0] != "tool" {
+		m.r.fault(args, m.field("args"), "is only for a case with a tool")
+	}
+}
+
+// caseDay is a Monday. It is fixed, so that a case has the same result on every day.
+const caseDay = "2027-01-04"
+
+func (m *mapping) timeOfCase() time.Time {
+	text := "10:00"
+	m.text("at", &text, NameBytesMax)
+	for _, whole := range []string{text, caseDay + "T" + text + ":00Z"} {
+		if at, err := time.Parse(time.RFC3339, whole); err == nil {
+			return at.UTC()
+		}
+	}
+
+	m.r.fault(m.get("at"), m.field("at"), "is %q: write a time of UTC like 16:30, or 2027-07-03T16:30:00+02:00", text)
+	return time.Time{}
+}
+
+// object reads a mapping as the JSON object that an agent would send. Without the field, the object is empty.
+func (m *mapping) object(name string) pci.Value {
+	n := &node{kind: mapNode}
+	if given := m.r.mapping(m.get(name), m.field(name)); given != nil {
+		n = given.n
+	}
+
+	text, _ := json.Marshal(n.jsonValue()) // it has only valid parts
+	value, err := pci.Parse(text, pci.Limits{BytesMax: len(text)})
+	if err != nil {
+		m.r.fault(n, m.field(name), "%v", err)
+	}
+	return value
+}
+
+// jsonValue keeps the difference between 20 and "20", because a condition sees it too.
+func (n *node) jsonValue() any {
+	switch {
+	case n.kind == mapNode:
+		fields := map[string]any{}
+		for i, name := range n.names {
+			fields[name.text] = n.values[i].jsonValue()
+		}
+		return fields
+	case n.kind == listNode:
+		elems := []any{}
+		for _, value := range n.values {
+			elems = append(elems, value.jsonValue())
+		}
+		return elems
+	case n.kind == scalarNode && (n.text == "" || n.text == "~"):
+		return nil
+	case n.kind == scalarNode && json.Valid([]byte(n.text)):
+		return json.RawMessage(n.text)
+	default:
+		return n.text
+	}
 }
 
 func (m *mapping) effects() []effect.Effect {
@@ -198,18 +235,4 @@ func (m *mapping) effects() []effect.Effect {
 	}
 
 	return effect.Normalize(effects)
-}
-
-// Report lists the failed results, one in each line, and counts the others. ok is true if none failed.
-func Report(results []Result) (text string, ok bool) {
-	var b strings.Builder
-	failed := 0
-	for _, r := range results {
-		if !r.OK {
-			failed++
-			fmt.Fprintln(&b, r)
-		}
-	}
-	fmt.Fprintf(&b, "%d of %d cases are decided as expected", len(results)-failed, len(results))
-	return b.String(), failed == 0
 }

@@ -1,7 +1,6 @@
 package constitution_test
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -19,34 +18,31 @@ func defaultConstitution(t testing.TB) *constitution.Constitution {
 	return c
 }
 
-func TestCases(t *testing.T) {
-	cases, err := constitution.ReadCases(os.DirFS("testdata/cases"))
+func TestCaseKeepsTypesOfArguments(t *testing.T) {
+	cases, err := constitution.ParseCases("a.yaml",
+		[]byte(`- {expect: deny, tool: t, args: {a: 20, b: '20', c: [true, ~, x], d: {e: 0.5}}, at: '16:30'}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	c := defaultConstitution(t)
-	results := c.Run(cases)
-	if report, ok := constitution.Report(results); !ok {
-		t.Errorf("the default rules fail some cases, want none:\n%s", report)
+	const want = `{"a":20,"b":"20","c":[true,null,"x"],"d":{"e":0.5}}`
+	if got := cases[0]; got.Args.Canonical() != want || got.At.Hour() != 16 {
+		t.Errorf("read the arguments %s at %v, want %s at 16:30", got.Args.Canonical(), got.At, want)
 	}
+}
 
-	named := map[string]bool{}
-	for _, r := range results {
-		if r.Case.Rule != "" {
-			named[r.Case.Rule] = true
+func TestNegationIsNeverDropped(t *testing.T) {
+	for when, refused := range map[string]bool{
+		"! has(args.a)":         true,
+		"!has(args.a)":          true,
+		"\r\n    ! has(args.a)": true,
+		"'! has(args.a)'":       false,
+		">\n    !has(args.a)":   false,
+	} {
+		_, err := constitution.Parse([]byte("version: 4\nrules:\n- name: a\n  deny: {tool: t}\n  when: " + when))
+		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "in quotes")) {
+			t.Errorf("parsed when: %s, got error %v, want a refusal: %v", when, err, refused)
 		}
-	}
-
-	if unused := c.Unused(results); len(named) == 0 || len(unused) != len(c.Rules)-len(named) {
-		t.Errorf("%d of %d rules decided no case, want all but the %d that the cases name: %v",
-			len(unused), len(c.Rules), len(named), unused)
-	}
-
-	results[0].Case.Expect, cases[2].Rule = effect.Deny, "another-rule"
-	report, ok := constitution.Report(c.Run(cases[2:3]))
-	if want := "cases.yaml:10: rm -rf ~: deny by rule home-or-system, want deny by rule another-rule\n0 of 1 cases are decided as expected"; ok || report != want {
-		t.Errorf("report %q, want %q", report, want)
 	}
 }
 
@@ -96,7 +92,11 @@ func TestReadCasesRefuses(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"no case":         {"[]", "no cases found"},
 		"no list":         {"name: n", "must be a sequence"},
-		"a missing field": {"- {name: n, expect: deny}", "line 1, column 3: [0].effects: is missing"},
+		"a missing field": {"- {name: n, expect: deny}", "line 1, column 3: [0]: must have exactly one of"},
+		"two calls":       {head + "  tool: t\n", "exactly one of"},
+		"lone arguments":  {head + "  args: {}\n", "only for a case with a tool"},
+		"no time":         {head + "  at: noon\n", "write a time"},
+		"no team":         {head + "  teams: ['team:a']\n", "needs a name"},
 		"another decision": {
 			strings.Replace(head, "deny", "pass", 1), `"pass" is not a decision: it must be allow, ask or deny`,
 		},
@@ -120,6 +120,7 @@ func TestReadCasesRefuses(t *testing.T) {
 func FuzzCases(f *testing.F) {
 	f.Add([]byte("- name: x\n  expect: allow\n  effects: []\n"))
 	f.Add([]byte("- name: x\n  expect: deny\n  rule: r\n  effects: [{does: read, what: files, where: home, whole: true}]\n"))
+	f.Add([]byte("- {expect: ask, tool: t, args: {a: [1e999, x]}, context: {u: ! x}, at: '16:30'}"))
 	f.Add([]byte("a: &x [*x]\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		cases, err := constitution.ReadCases(fstest.MapFS{"cases.yaml": {Data: text}})

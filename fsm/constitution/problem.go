@@ -50,3 +50,26 @@ func (ps Problems) orNil() error {
 }
 
 type position struct{ line, column int }
+
+// Source is a document as somebody wrote it. It gives a place to problems that another package finds in its rules.
+type Source struct{ rules []*node }
+
+// ReadSource reads a valid constitution or layer. For any other text, the result has no rules.
+func ReadSource(data []byte) Source {
+	if root, problems := parseTree(data); len(problems) == 0 {
+		if rules := (&mapping{n: root}).get("rules"); rules != nil {
+			return Source{rules: rules.values}
+		}
+	}
+	return Source{}
+}
+
+// Rules returns the number of rules in the text. The parsed document has them first, and then those that it extends.
+func (s Source) Rules() int { return len(s.rules) }
+
+// Problem returns a problem at a field of the rule with an index below [Source.Rules].
+func (s Source) Problem(rule int, field, message string) Problem {
+	m := &mapping{n: s.rules[rule], path: fmt.Sprintf("rules[%d]", rule)}
+	at := cmp.Or(m.get(field), m.n).at
+	return Problem{Line: at.line, Column: at.column, Path: m.field(field), Message: message}
+}

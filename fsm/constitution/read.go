@@ -97,7 +97,10 @@ func ParseCanonical(text []byte) (*Constitution, error) {
 	return c, nil
 }
 
-type reader struct{ problems Problems }
+type reader struct {
+	problems Problems
+	lines    [][]rune // of the text, while YAML is read
+}
 
 func (r *reader) fault(n *node, path, format string, args ...any) {
 	r.problems = append(r.problems, Problem{

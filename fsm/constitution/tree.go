@@ -76,7 +76,7 @@ func parseYAML(data []byte) (*node, Problems) {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
 	}
 
-	r := &reader{}
+	r := &reader{lines: yamlLines(data)}
 	n := r.readYAML(document.Content[0], "", 0)
 	return n, r.problems
 }
@@ -111,6 +111,8 @@ func (r *reader) readYAML(source *yaml.Node, path string, depth int) *node {
 		return result
 	case source.Anchor != "":
 		r.fault(result, path, "anchors (&%s) are not allowed: write the value out wherever you need it", source.Anchor)
+	case r.losesNegation(source):
+		r.fault(result, path, "begins with !, which YAML takes for a tag: put the text in quotes, as in '!has(…)'")
 	case source.Style&yaml.TaggedStyle != 0:
 		r.fault(result, path, "tags (%s) are not allowed: leave it out, because the field's type is fixed", source.Tag)
 	}
@@ -189,4 +191,29 @@ func valueNode(v pci.Value) *node {
 	}
 
 	return n
+}
+
+// losesNegation reports whether YAML has taken the ! that begins a text for a tag. The parser drops a lone ! without a
+// trace, which would turn a condition into its opposite.
+func (r *reader) losesNegation(source *yaml.Node) bool {
+	if source.Kind != yaml.ScalarNode || source.Line < 1 || source.Line > len(r.lines) {
+		return false
+	}
+
+	line := r.lines[source.Line-1]
+	start := source.Column - 1
+	if start < 0 || start >= len(line) || line[start] != '!' {
+		return false
+	}
+	namesType := start+1 < len(line) && line[start+1] == '!'
+	return !namesType
+}
+
+// yamlLines splits a document as YAML does when it counts lines and columns.
+func yamlLines(data []byte) (lines [][]rune) {
+	breaks := strings.NewReplacer("\r\n", "\n", "\r", "\n", "\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+	for line := range strings.Lines(breaks.Replace(strings.TrimPrefix(string(data), "\ufeff"))) {
+		lines = append(lines, []rune(line))
+	}
+	return lines
 }

@@ -10,6 +10,7 @@ package gate
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
@@ -22,6 +23,7 @@ import (
 type Claims struct {
 	Ihsan, SNR float64
 	PolicyHash string      // "" if the payload is not signed yet
+	Sender     string      // "" if the payload is not signed yet
 	Who        *effect.Who // may be nil; see [effect.Call]
 }
 
@@ -59,7 +61,10 @@ type Decision struct {
 func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
-func Predict(policy *constitution.Constitution, actionName string, data pci.Value, claims Claims) (Decision, error) {
+// regionRules are those that the region adds.
+func Predict(
+	policy *constitution.Constitution, actionName string, data pci.Value, claims Claims, regionRules ...effect.Rule,
+) (Decision, error) {
 	t := policy.Thresholds
 	decision := Decision{
 		PolicyHash: policy.PolicyHash(),
@@ -69,7 +74,9 @@ func Predict(policy *constitution.Constitution, actionName string, data pci.Valu
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
 		const approved = false // only the ledger knows of signed approvals
-		step, err := fsm.JudgeStep(policy, claims.Who, data, claims.SNR, approved)
+		both := *policy
+		both.Rules = slices.Concat(policy.Rules, regionRules)
+		step, err := fsm.JudgeStep(&both, claims.Who, data, claims.SNR, approved)
 		if err != nil {
 			return decision, err
 		}

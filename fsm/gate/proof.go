@@ -21,6 +21,7 @@ func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Cl
 			return "", data, claims, err
 		}
 		own := Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}
+		own.Sender = env.Sender.AgentID
 		return env.Payload.Action, env.Payload.Data, own, nil
 	}
 

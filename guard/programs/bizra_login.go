@@ -14,7 +14,8 @@ import (
 func usesLogin(sh *shell.Shell, command string, args []string) bool {
 	asksRegion := match.In(command,
 		"log", "bundle", "ledger", "session", "submit", "agent", "market", "pattern", "models", "region", "federation")
-	if !asksRegion {
+	readsAgents := match.In(command, "constitution", "check", "replay") && anyHasPrefix(args, "--since", "--agent")
+	if !asksRegion && !readsAgents {
 		return false
 	}
 

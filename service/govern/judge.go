@@ -167,14 +167,6 @@ func liveCall(c *Call, dir string) guard.Call {
 	return Machine{Own: own}.call(c)
 }
 
-// CheckCommand decides about a shell command as if an agent ran it in a folder of this machine. It records nothing.
-// own is the governor's home; with "", the guard knows only ~/.bizra.
-func (j *Judge) CheckCommand(command, folder, own string) RuleDecision {
-	call := Machine{Own: own}.call(withDeclaration(j.tools, &Call{Tool: "Bash", Folder: folder}))
-	call.Input = map[string]any{"command": command}
-	return j.Judge(call)
-}
-
 // judge decides about a tool call and starts its log record.
 func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecision) {
 	judge, err := g.liveJudge()

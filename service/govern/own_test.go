@@ -212,3 +212,10 @@ func TestInventedArguments(t *testing.T) {
 		t.Error("more than 16 readings are allowed")
 	}
 }
+
+// CheckCommand decides about a shell command in a folder. For own, see [Machine].
+func (j *Judge) CheckCommand(command, folder, own string) RuleDecision {
+	call := Machine{Own: own}.call(&Call{Tool: "Bash", Folder: folder})
+	call.Input = map[string]any{"command": command}
+	return j.Judge(call)
+}

@@ -227,3 +227,16 @@ func TestRepair(t *testing.T) {
 		}
 	}
 }
+
+// A node that an agent controls must not get a weaker constitution signed along with the region's layer.
+func TestSigningOneLayerWeakensNoOther(t *testing.T) {
+	h, key := signedHome(t, settings.Enforce)
+	weaker := settings.DefaultPolicy()
+	weaker.Hash = "another"
+	weaker.Rules = weaker.Rules[1:]
+
+	if err := h.SignLayer(key, weaker, effect.RegionLayer); err == nil {
+		t.Error("signed a region's layer over a constitution that has lost a rule, want an error")
+	}
+	succeed(t, h.SignLayer(key, weaker, effect.FederationLayer))
+}

@@ -14,11 +14,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -33,6 +35,7 @@ const (
 // only reads.
 type History struct {
 	Judge    *govern.Judge
+	Who      *effect.Who    // the agent that made the calls; see [effect.Call]
 	Own      string         // see [govern.Machine]
 	Checkout string         // if set, the absolute path of a folder that is read in place of the transcripts' project
 	List     bool           // report every interruption
@@ -125,8 +128,9 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
 		readers.Go(func() {
 			for name := range queue {
+				var earlier []condition.EarlierCall
 				skipped, err := readTranscript(name, func(c pastCall) bool {
-					h.judge(name, &c)
+					earlier = h.judge(name, &c, earlier)
 					return ctx.Err() == nil
 				})
 
@@ -174,30 +178,39 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 	return !c.unseen
 }
 
-func (h *History) judge(file string, c *pastCall) {
-	m := govern.Machine{Home: homeAbove(c.folder), Own: h.Own}
-	m.Project = h.projectOf(c.folder, m.Home)
+// judge judges a call after the earlier ones of its transcript, and returns them with this one.
+func (h *History) judge(file string, past *pastCall, earlier []condition.EarlierCall) []condition.EarlierCall {
+	m := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who, Earlier: earlier}
+	m.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
+	m.Project = h.projectOf(past.folder, m.Home)
 	if m.Project != "" {
 		m.View.Checkout = place.Unix(h.Checkout)
 	}
-	if !h.count(file, c, m.Project == "" && !isFolder(c.folder)) {
-		return
+
+	// The session went on as if the call had run, whatever the rules say about it today.
+	input, err := govern.ParseInput(past.input)
+	call := &govern.Call{Tool: past.tool, Input: input, Folder: past.folder}
+	earlier = append(earlier, h.Judge.AsEarlier(call, m.Now))
+
+	if !h.count(file, past, m.Project == "" && !isFolder(past.folder)) {
+		return earlier
 	}
 
 	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
-	if input, err := govern.ParseInput(c.input); err == nil {
-		v = h.Judge.JudgeCall(&govern.Call{Tool: c.tool, Input: input, Folder: c.folder}, m)
+	if err == nil {
+		v = h.Judge.JudgeCall(call, m)
 	}
 	if v.Verdict != effect.Allow {
 		h.add(Interruption{
-			Replayed{ID: c.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
-			c.time,
-			c.folder,
-			c.tool,
-			masked(c.input),
+			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
+			past.time,
+			past.folder,
+			past.tool,
+			masked(past.input),
 			v.Part,
 		})
 	}
+	return earlier
 }
 
 // projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above

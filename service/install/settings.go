@@ -167,3 +167,11 @@ func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) erro
 	save := func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }
 	return cfg.changeSigned(g, save, settings.SettingModels)
 }
+
+// SetOwnRules replaces the person's layer of rules with a valid text. The user signs it, so that no agent can remove
+// a rule.
+func SetOwnRules(cfg Config, g *govern.Governor, text []byte) error {
+	return cfg.changeSigned(g, func() error {
+		return errors.Join(durable.Replace(g.Path(settings.FileRules), text), g.Reload())
+	}, settings.SettingOwnRules)
+}

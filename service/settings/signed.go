@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/homefile"
@@ -447,4 +448,25 @@ func (h *Home) Withdraw(names ...string) error {
 		return err
 	}
 	return h.Reload()
+}
+
+// SignLayer signs rules of which the approver has written one layer. The other is only what a node has reported, so
+// SignLayer fails if that has lost something that was signed.
+func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) error {
+	if h.signed == nil {
+		return h.Sign(key, rules)
+	}
+
+	sameConstitution := rules.Hash == h.signed.Rules.Hash
+	for _, lost := range rules.lacks(h.signed.Rules) {
+		layer, _ := effect.SplitName(lost)
+		if sameConstitution {
+			layer = effect.RegionLayer // a lost label does not name its layer
+		}
+		if layer != written {
+			return fmt.Errorf("the %s's layer has changed too (%s), so this machine also keeps its signed rules: "+
+				"review that with `bizra hook sign`", layer, lost)
+		}
+	}
+	return h.Sign(key, rules)
 }

@@ -342,6 +342,17 @@ func TestUseConstitution(t *testing.T) {
 	if _, stderr, code := u.run("constitution", "apply", rules); code != 0 || !strings.Contains(stderr, "is in force already") {
 		t.Errorf("again: exit %d, %s", code, stderr)
 	}
+
+	// The other layers come and go with one signature each.
+	for _, layer := range []string{"--region", "--person"} {
+		for _, list := range []string{"[{name: no-shell, deny: {tool: Bash}}]", "[]"} {
+			write("rules: " + list)
+			screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", layer, rules, "--yes")
+			if passes := u.passes("ls"); code != 0 || passes != (list == "[]") {
+				t.Errorf("applied %s with the rules %s: exit %d, ls passes: %v; the screen:\n%s", layer, list, code, passes, screen)
+			}
+		}
+	}
 }
 
 // TestFollowLog watches the calls of agents as they happen.

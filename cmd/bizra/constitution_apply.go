@@ -1,0 +1,312 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/install"
+	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/userdir"
+)
+
+type constitutionApplyOptions struct {
+	layerOptions
+	operatorOptions
+
+	yes bool
+}
+
+func newConstitutionApplyCommand() *cobra.Command {
+	opts := &constitutionApplyOptions{}
+	cmd := &cobra.Command{
+		Use:   "apply FILE",
+		Short: "Put a constitution, or another layer of rules, in force",
+		Args:  takes("a constitution"),
+		Long: `apply checks a file, and replaces one layer of rules with it. Connected machines follow within a minute.
+You sign with your login, or else with the key that approves calls. If rules that are in force are not in the file, the
+command lists them and asks you first.
+
+Without a flag, the file is the federation's constitution. If there are several regions, the others must approve it:
+see "bizra federation propose". The command does not change whether the region registers unknown agents.
+
+The other layers only add rules, so they need nobody else's consent. To empty one, apply a file with "rules: []".`,
+		Example: `  bizra constitution apply policy.yaml
+  bizra constitution apply --region rules.yaml
+  bizra constitution apply --person mine.yaml`,
+		RunE: opts.run,
+	}
+
+	opts.addLayerFlags(cmd, "replace")
+	opts.addChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
+	return cmd
+}
+
+func (opts *constitutionApplyOptions) run(cmd *cobra.Command, args []string) error {
+	file, err := opts.readLayer(cmd, args[0])
+	switch {
+	case err != nil:
+		return err
+	case opts.project:
+		return opts.applyToProject(cmd, args[0], file)
+	case opts.person:
+		return opts.applyToPerson(cmd, args[0], file)
+	default:
+		return opts.applyInRegion(cmd, args[0], file)
+	}
+}
+
+// ruleChange replaces one of the two layers that a region applies.
+type ruleChange struct {
+	path     string
+	file     *rulebook.File
+	region   *client.Client
+	document *federation.Document
+	inForce  *rulebook.InForce
+
+	signer pci.Signer // nil until the change is submitted
+}
+
+func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *rulebook.File) error {
+	home, err := governorIfSetUp()
+	if err != nil {
+		return err
+	}
+
+	// Without --operator-key or a login, the user signs with the key that approves calls.
+	own := opts.operatorKey == "" && home != nil && opts.contextName() == ""
+	if own {
+		opts.operatorKey = home.ApproverPath()
+	}
+
+	change, err := opts.newRuleChange(cmd, path, file)
+	if err != nil {
+		return err
+	}
+	if own && isNoOperator(change.document, opts.operatorKey) {
+		return fmt.Errorf("the operators of federation %s decide about its constitution, "+
+			"and you are not one of them: ask them, or name the key of one with --operator-key; "+
+			"--person adds rules for this machine", change.document.Name)
+	}
+
+	replace := opts.replaceConstitution
+	if opts.region {
+		replace = opts.replaceRegionRules
+	}
+	if err := replace(cmd, change); err != nil {
+		return err
+	}
+	if change.signer == nil || home == nil || opts.usesLogin() {
+		return nil
+	}
+
+	now, err := home.Refresh(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	// If the settings of this machine are protected, the hooks drop a rule only with the user's signature.
+	chosen := change.inForce.With(file)
+	if own && home.Protected() && now.Hash == chosen.Hash {
+		return home.SignLayer(change.signer, chosen, opts.layer())
+	}
+	return nil
+}
+
+// newRuleChange reads what is in force, and tells the user the warnings about a file.
+func (opts *constitutionApplyOptions) newRuleChange(
+	cmd *cobra.Command, path string, file *rulebook.File,
+) (change *ruleChange, err error) {
+	change = &ruleChange{path: path, file: file}
+	if change.region, change.document, err = opts.dialForDocument(cmd); err != nil {
+		return nil, err
+	}
+	if change.inForce, err = rulebook.Fetch(cmd.Context(), change.region); err != nil {
+		return nil, err
+	}
+
+	// Somebody who may not list the agents only misses these warnings.
+	if agents, err := rulebook.Agents(cmd.Context(), change.region); err == nil {
+		file.CheckNames(agents)
+	}
+	noteWarnings(cmd, path, file)
+	return change, nil
+}
+
+func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, change *ruleChange) error {
+	next, err := operate.WithConstitution(change.document, change.file.Constitution)
+	if err != nil {
+		return err
+	}
+	if next == nil {
+		note(cmd, "%s is in force already", change.path)
+		return nil
+	}
+
+	chosen := &next.Constitution
+	lost := noteLostRules(cmd, change.path, &change.document.Constitution, chosen)
+	if agreed, err := agreesToLose(cmd, opts.yes, change.path, lost); !agreed {
+		return err
+	}
+	if chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
+		note(cmd, "Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.",
+			chosen.Limits.OpenRegistration, change.path)
+		change.file.Constitution = chosen
+	}
+
+	change.signer, err = opts.propose(cmd, change.region, change.document, next)
+	return err
+}
+
+func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, change *ruleChange) error {
+	layer := change.file.Layer
+	replacement, err := operate.ReplaceRegionRules(change.inForce.Answer, layer)
+	if err != nil {
+		return err
+	}
+	if layer.Digest() == change.inForce.Region.Digest() {
+		note(cmd, "%s is in force already", change.path)
+		return nil
+	}
+	if agreed, err := opts.agreesToReplace(cmd, change.path, change.inForce.Region, layer); !agreed {
+		return err
+	}
+
+	operator, err := opts.operator(cmd, change.region)
+	if err != nil {
+		return err
+	}
+	receipt, err := operator.Do(cmd.Context(), replacement)
+	if err != nil {
+		return err
+	}
+
+	change.signer = operator.Key
+	return done(cmd, receipt, "the region now adds %s", format.Count(len(layer.Rules), "rule", "rules"))
+}
+
+// agreesToReplace shows how a layer changes, and asks if rules end. was may be nil.
+func (opts *constitutionApplyOptions) agreesToReplace(
+	cmd *cobra.Command, path string, was, next *constitution.Layer,
+) (bool, error) {
+	was = constitution.Stack(was)
+	lines, err := rulebook.Diff(was, next)
+	if err != nil {
+		return false, err
+	}
+
+	cmd.PrintErr(lines)
+	return agreesToLose(cmd, opts.yes, path, noteLost(cmd, path, was.Rules, next.Rules))
+}
+
+func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path string, file *rulebook.File) error {
+	home, err := userdir.OpenGovernor()
+	if err != nil {
+		return err
+	}
+	policy, err := home.Policy()
+	if err != nil {
+		return err
+	}
+
+	noteWarnings(cmd, path, file)
+	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
+		return err
+	}
+	if err := install.SetOwnRules(installFor(cmd, userdir.Dir(home.Dir), mustAsk), home, file.Text); err != nil {
+		return err
+	}
+	return showStoredRules(cmd, home.Path(settings.FileRules), file)
+}
+
+func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path string, file *rulebook.File) error {
+	noteWarnings(cmd, path, file)
+	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
+		lost := noteLost(cmd, path, was.Rules, file.Layer.Rules)
+		if agreed, err := agreesToLose(cmd, opts.yes, path, lost); !agreed {
+			return err
+		}
+	}
+
+	target := projectRulesPath()
+	if err := durable.Swap(target, file.Text, 0o644, true); err != nil {
+		return err
+	}
+	return showStoredRules(cmd, target, file)
+}
+
+func showStoredRules(cmd *cobra.Command, path string, file *rulebook.File) error {
+	rules := len(file.Layer.Rules)
+	return showf(cmd, map[string]any{"file": path, "rules": rules},
+		"%s now adds %s\n", format.Tilde(path), format.Count(rules, "rule", "rules"))
+}
+
+// isNoOperator reports whether the key in a file is certainly not that of an operator of any region.
+func isNoOperator(doc *federation.Document, keyFile string) bool {
+	public, err := keyfile.PublicKey(keyFile)
+	if err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool { return r.IsOperator(public) })
+}
+
+// agreesToLose asks whether to go on if rules were lost. what names the cause.
+func agreesToLose(cmd *cobra.Command, yes bool, what string, lost bool) (bool, error) {
+	if !lost {
+		return true, nil
+	}
+	unattended := usagef("%s ends rules that are in force: confirm it with --yes", what)
+	return agree(cmd, yes, "Go on without these rules?", unattended)
+}
+
+// noteLostRules tells the user which rules a new constitution lacks, and reports whether there are any.
+func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Constitution) bool {
+	lost := noteLost(cmd, path, was.Rules, next.Rules)
+	if lost && len(rulesBeside(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
+		note(cmd, "To keep all built-in rules, add this line to it:  extends: default")
+	}
+	if lifted := settings.LiftedLimits(was.Spending, next.Spending); lifted != nil {
+		note(cmd, "%s raises or removes the limits %s.", path, strings.Join(lifted, ", "))
+	}
+	return lost
+}
+
+// noteLost lists the rules of was that next lacks, and reports whether there are any. where names the source of next.
+func noteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
+	const shownMax = 3
+	lost := rulesBeside(was, next)
+	if len(lost) == 0 {
+		return false
+	}
+
+	names := strings.Join(lost[:min(len(lost), shownMax)], ", ")
+	if more := len(lost) - shownMax; more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+
+	note(cmd, "%s does not have the rules %s.", where, names)
+	return true
+}
+
+// rulesBeside returns the names of the rules that are not among others.
+func rulesBeside(rules, others []effect.Rule) (names []string) {
+	for _, rule := range rules {
+		if !slices.ContainsFunc(others, func(o effect.Rule) bool { return o.Name == rule.Name }) {
+			names = append(names, rule.Name)
+		}
+	}
+	return names
+}

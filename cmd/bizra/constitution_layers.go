@@ -1,0 +1,273 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// layerOptions say which layer of rules a command is about, and where the other layers come from.
+type layerOptions struct {
+	clientOptions
+
+	region, person, project bool
+}
+
+// addLayerFlags adds a flag for each layer beside the federation's. Their help begins with lead.
+func (opts *layerOptions) addLayerFlags(cmd *cobra.Command, lead string) {
+	opts.addNodeFlag(cmd)
+	cmd.Flags().BoolVar(&opts.region, "region", false, lead+" the rules that your region adds")
+	cmd.Flags().BoolVar(&opts.person, "person", false, lead+" your own rules on this machine")
+	cmd.Flags().BoolVar(&opts.project, "project", false, lead+" the rules of a project")
+	checkFirst(cmd, func() error {
+		if (opts.region && opts.isLocal()) || (opts.person && opts.project) {
+			return usagef("give only one of --region, --person and --project")
+		}
+		return nil
+	})
+}
+
+func (opts *layerOptions) layer() effect.Layer {
+	switch {
+	case opts.region:
+		return effect.RegionLayer
+	case opts.person:
+		return effect.PersonLayer
+	case opts.project:
+		return effect.ProjectLayer
+	default:
+		return effect.FederationLayer
+	}
+}
+
+// isLocal reports whether the layer is one that no region knows.
+func (opts *layerOptions) isLocal() bool { return opts.person || opts.project }
+
+// governorIfSetUp returns nil if the user has not run `bizra up`.
+func governorIfSetUp() (*govern.Governor, error) {
+	gov, err := userdir.OpenGovernor()
+	if errors.Is(err, userdir.ErrNotSetUp) {
+		err = nil
+	}
+	return gov, err
+}
+
+// hasRegion reports whether the user has named a node, has a login, or has run `bizra up`.
+func (opts *layerOptions) hasRegion() bool {
+	gov, _ := governorIfSetUp() // a broken home names no region
+	return gov != nil || opts.wantsRegion()
+}
+
+// dialRegion connects to the region that the user named, or else to that of this machine's agents.
+func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error) {
+	if gov, _ := governorIfSetUp(); gov != nil && !opts.wantsRegion() {
+		return gov.Connect(client.Config{
+			RetriesMax: readRetriesMax,
+			UserAgent:  userAgent(),
+			Token:      cmp.Or(opts.token, os.Getenv(tokenVariable)),
+		}), nil
+	}
+	return opts.dial(cmd, readRetriesMax)
+}
+
+func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*rulebook.InForce, error) {
+	region, err := opts.dialRegion(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return rulebook.Fetch(cmd.Context(), region)
+}
+
+// policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
+func policyHere() (*settings.Policy, error) {
+	gov, err := governorIfSetUp()
+	if gov == nil {
+		return settings.DefaultPolicy(), err
+	}
+	return gov.Policy()
+}
+
+// layersBelow returns the rules to which a file of the chosen layer adds.
+func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, error) {
+	switch {
+	case opts.isLocal():
+		return policyHere()
+	case !opts.region:
+		return &settings.Policy{}, nil
+	case !opts.hasRegion():
+		note(cmd, "Without a login or --node, the file is added to the built-in constitution.")
+		return settings.DefaultPolicy(), nil
+	}
+
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("read the constitution to which the region's rules add: %w", err)
+	}
+	return settings.PolicyOf(rules.Constitution), nil
+}
+
+// readLayer reads a file of the chosen layer.
+func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*rulebook.File, error) {
+	below, err := opts.layersBelow(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return readRules(cmd, path, opts.layer(), below)
+}
+
+// readRules reads and checks the file of a layer, or standard input for "-". All commands read rules through it. For
+// a file with mistakes, the error wraps [constitution.Problems].
+func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings.Policy) (*rulebook.File, error) {
+	text, err := readBounded(cmd, path, constitution.DocumentBytesMax, "constitution",
+		"`bizra constitution show --default` prints one to start from")
+	if err != nil {
+		return nil, err
+	}
+
+	file, err := rulebook.Read(text, of, below)
+	if err == nil {
+		return file, nil
+	}
+	if of != effect.FederationLayer {
+		err = fmt.Errorf("%s is not valid as the rules of a %s:\n%w", path, of, err)
+		return nil, userfile.Misread(path, text, userfile.Constitution, err)
+	}
+
+	if _, asLayer := constitution.ParseLayer(text, effect.RegionLayer, builtInConstitution().Labels); asLayer == nil {
+		if _, asWhole := constitution.Parse(text); asWhole != nil {
+			note(cmd, "If %s only adds rules to a constitution, name its layer: --region, --person or --project.", path)
+		}
+	}
+	err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
+		path, err)
+	return nil, userfile.Misread(path, text, userfile.Constitution, err)
+}
+
+// readConstitution reads the federation's layer, and tells the user its warnings.
+func readConstitution(cmd *cobra.Command, path string) (*constitution.Constitution, error) {
+	file, err := readRules(cmd, path, effect.FederationLayer, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	noteWarnings(cmd, path, file)
+	return file.Constitution, nil
+}
+
+func noteWarnings(cmd *cobra.Command, path string, file *rulebook.File) {
+	for _, warning := range file.Warnings {
+		note(cmd, "%s: warning: %s", placeOfProblem(path, warning), visible(warning.Message))
+	}
+}
+
+// placeOfProblem writes a place in the form that editors understand.
+func placeOfProblem(path string, problem constitution.Problem) string {
+	if problem.Line > 0 {
+		path = fmt.Sprintf("%s:%d:%d", path, problem.Line, problem.Column)
+	}
+	if problem.Path != "" {
+		path += ": " + visible(problem.Path)
+	}
+	return path
+}
+
+// judgeOptions say by which rules, and as which agent, a command judges calls that do not run.
+type judgeOptions struct {
+	layerOptions
+
+	constitution string
+	who          effect.Who
+}
+
+func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&opts.constitution, "constitution", "", "`file` with the rules to try (default: those in force)")
+	flags.StringVar(&opts.who.Agent, "agent", "", "judge as the agent with this `name`, with its owner and teams")
+	flags.StringVar(&opts.who.Owner, "owner", "", "judge as an agent of the owner with this `name`")
+	flags.StringSliceVar(&opts.who.Teams, "team", nil, "judge as a member of the team with this `name`")
+	opts.addLayerFlags(cmd, "the file in --constitution has")
+
+	checkFirst(cmd, func() error {
+		if layer := opts.layer(); layer != effect.FederationLayer && opts.constitution == "" {
+			return usagef("--%s says what the file in --constitution is: without one, all layers count", layer)
+		}
+		for _, team := range opts.who.Teams {
+			if err := effect.CheckTeam(team); err != nil {
+				return usagef("--team: %w", err)
+			}
+		}
+		return nil
+	})
+}
+
+// policy returns the rules in --constitution, or else those in force. This machine's agents are judged by its own
+// copy, which needs no network.
+func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
+	if opts.constitution != "" {
+		file, err := opts.readLayer(cmd, opts.constitution)
+		if err != nil {
+			return nil, err
+		}
+		return file.Policy, nil
+	}
+	if !opts.wantsRegion() {
+		return policyHere()
+	}
+
+	asksAboutOthers := opts.describesAgent() || opts.nodeOption() != ""
+	if gov, _ := governorIfSetUp(); gov != nil && !asksAboutOthers {
+		note(cmd, "These are the rules of this machine. For an agent in your region, add --agent NAME.")
+		return gov.Policy()
+	}
+
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("read the rules in force (with --constitution FILE, no node is needed): %w", err)
+	}
+	return rules.Policy(), nil
+}
+
+func (opts *judgeOptions) describesAgent() bool {
+	return opts.who.Agent != "" || opts.who.Owner != "" || len(opts.who.Teams) > 0
+}
+
+// agent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
+// without an owner and teams, and only if a rule depends on them.
+func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
+	if gov, _ := governorIfSetUp(); gov != nil && !opts.describesAgent() {
+		return rulebook.LocalAgent(gov), nil
+	}
+
+	onlyName := opts.who.Agent != "" && opts.who.Owner == "" && len(opts.who.Teams) == 0
+	if !onlyName || !policy.SelectsAgents() || !opts.hasRegion() {
+		return &opts.who, nil
+	}
+
+	region, err := opts.dialRegion(cmd)
+	if err != nil {
+		return nil, err
+	}
+	agents, err := rulebook.Agents(cmd.Context(), region)
+	if err != nil {
+		return nil, fmt.Errorf("look up --agent (with --team or --owner, that is not needed): %w", err)
+	}
+
+	registered := rulebook.FindAgent(agents, opts.who.Agent)
+	if registered == nil {
+		note(cmd, "The region has no agent %q yet, so it has no owner and no teams here. "+
+			"Give them with --owner and --team.", opts.who.Agent)
+	}
+	return cmp.Or(registered, &opts.who), nil
+}
