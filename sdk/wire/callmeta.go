@@ -46,7 +46,6 @@ type CallMeta struct {
 	Rule       string             `json:"rule,omitempty"`
 	Fault      string             `json:"fault,omitempty"`
 	Awaits     string             `json:"awaits,omitempty"`
-	Repeats    string             `json:"repeats,omitempty"`
 
 	// What came of the call.
 	Result       string          `json:"result,omitempty"`
@@ -150,8 +149,6 @@ func (m *CallMeta) setString(name, value string) {
 		m.Fault = value
 	case "awaits":
 		m.Awaits = value
-	case "repeats":
-		m.Repeats = value
 	case "result":
 		m.Result = value
 	case "noise":

@@ -1,6 +1,7 @@
-// Package approval keeps the calls that wait for a person, and uses the approvals that people have signed.
+// Package approval names the calls that wait for a person, and asks the region what has become of them.
 //
-// A [Request] is a file in the home. An agent may find a way to write it, so no file grants anything: an approval is in
-// the region, and only the region's receipt lets a call run. A [StandingApproval] is for one rule in one project.
+// Only the region knows whether a [Request] waits, is approved or was rejected, and only its receipt lets a call run.
+// The replicas of an agent give a call the same id, so any of them can use its approval. A laptop keeps a copy of a
+// request, because its arguments usually stay there. A [StandingApproval] is for one rule in one project.
 // The package never has the approver's key, and does not decide which calls need an approval.
 package approval

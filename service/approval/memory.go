@@ -1,7 +1,7 @@
 package approval
 
 import (
-	"encoding/hex"
+	"context"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -39,8 +39,7 @@ func (m *Manager) memoryIn(req *Request) (held heldMemory, text detached.Text, o
 	}
 
 	text.Text = held.Text
-	salt := m.settings.Keyed("memory-salt", req.ID+req.At)
-	_, _ = hex.Decode(text.Salt[:], []byte(salt)) // it is hexadecimal
+	text.Salt = m.settings.CallSalt(req.Input.AppendCanonical([]byte(toolMemory + req.At)))
 
 	input, err := pci.Parse(homefile.Marshal(held), pci.Limits{BytesMax: calltext.InputBytesMax})
 	return held, text, err == nil && input == req.Input && slices.Equal(req.Effects, memory.Effects(held.Scope))
@@ -60,54 +59,81 @@ func (m *Manager) memoryCall(req *Request) string {
 	return action.Call()
 }
 
-// MemoryRequest returns the request for a note: the one that waits, or a new one that is not stored. It gives the note
-// the request's salt, expiry and approval.
-func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (req *Request, err error) {
-	wanted := heldMemory{Scope: note.Scope, Text: note.Text, Replaces: note.Replaces, Sources: note.Sources}
-	wanted.Until = note.Until.UTC().Truncate(time.Second)
-	req = &Request{
-		ID:      store.NewID(),
-		At:      store.TimeText(time.Now()),
-		AgentID: m.settings.AgentID(agent),
+// memoryReuse is how long a repeated note gets the same id. It covers a day of waiting and a day of rejection.
+const memoryReuse = 48 * time.Hour
+
+// firstAttempt has the parts of a waiting memory's id that would differ with each attempt.
+type firstAttempt struct{ At, Until time.Time }
+
+// memoryKey names the [firstAttempt] of a memory in the store.
+func (m *Manager) memoryKey(agentID string, held heldMemory) string {
+	held.Until = time.Time{} // a command computes it anew
+	return m.settings.Keyed("memory", agentID+string(homefile.Marshal(held)))
+}
+
+// MemoryRequest returns the request for a note, and gives the note the request's salt and expiry. It stores nothing.
+func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Request, error) {
+	agentID := m.settings.AgentID(agent)
+	held := heldMemory{Scope: note.Scope, Text: note.Text, Replaces: note.Replaces, Sources: note.Sources}
+
+	var first firstAttempt
+	_ = m.store.View(func(tx *store.Tx) { // without the store, this is a first attempt
+		_ = json.Unmarshal([]byte(tx.Answer(m.memoryKey(agentID, held)).Said), &first)
+	})
+	hasExpired := !first.Until.IsZero() && time.Now().After(first.Until)
+	if time.Since(first.At) > memoryReuse || hasExpired {
+		first = firstAttempt{At: time.Now(), Until: note.Until.UTC().Truncate(time.Second)}
+	}
+	held.Until = first.Until
+
+	text := homefile.Marshal(held)
+	input, err := pci.Parse(text, pci.Limits{BytesMax: calltext.InputBytesMax})
+	if err != nil {
+		return nil, err
+	}
+
+	req := &Request{
+		At:      first.At.UTC().Format(time.RFC3339Nano),
+		AgentID: agentID,
 		Project: settings.ProjectOf(folder),
 		Folder:  folder,
 		Tool:    toolMemory,
-		Text:    homefile.Marshal(wanted),
+		Input:   input,
+		Text:    text,
 		Effects: memory.Effects(note.Scope),
 	}
-	if req.Input, err = pci.Parse(req.Text, pci.Limits{BytesMax: calltext.InputBytesMax}); err != nil {
-		return nil, err
-	}
-	req.Call = m.CallID(req)
+	m.Identify(req)
 
-	for _, other := range m.WaitingCalls() {
-		held, _, isMemory := m.memoryIn(other)
-		isSame := isMemory && other.AgentID == req.AgentID && held.says(&wanted)
-		if isSame && !other.over() && !other.Ending && !req.Approved() {
-			req = other
-		}
-	}
-
-	held, text, _ := m.memoryIn(req)
-	note.Salt = text.Salt
+	_, salted, _ := m.memoryIn(req)
+	note.Salt = salted.Salt
 	note.Until = held.Until
-	if req.Approved() {
-		note.Approval = req.Call
-	}
 	return req, nil
 }
 
-// says reports whether two memories are the same. Their expiry may differ, because a command computes it anew.
-func (h *heldMemory) says(other *heldMemory) bool {
-	return h.Scope == other.Scope && h.Text == other.Text &&
-		h.Replaces == other.Replaces && slices.Equal(h.Sources, other.Sources)
+// SetMemoryWaits says whether [Manager.MemoryRequest] returns this request for the same note again. That must end when
+// the note is stored, because the region takes a text with one salt only once.
+func (m *Manager) SetMemoryWaits(ctx context.Context, req *Request, waits bool) error {
+	held, _, _ := m.memoryIn(req)
+
+	var first firstAttempt
+	if waits {
+		first.At, _ = time.Parse(time.RFC3339Nano, req.At) // MemoryRequest wrote it
+		first.Until = held.Until
+	}
+	return m.store.Update(ctx, func(tx *store.Tx) error {
+		key := m.memoryKey(req.AgentID, held)
+		if waits || tx.Answer(key).Said != "" {
+			tx.PutAnswer(key, store.Answer{Said: string(homefile.Marshal(first))})
+		}
+		return nil
+	})
 }
 
 // DropMemoryRequests deletes the waiting memories with a text.
 func (m *Manager) DropMemoryRequests(text string) (err error) {
 	for _, req := range m.WaitingCalls() {
 		if held, _, ok := m.memoryIn(req); ok && held.Text == text {
-			err = errors.Join(err, m.DropRequest(req))
+			err = errors.Join(err, m.DropCopy(req))
 		}
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -21,6 +22,8 @@ import (
 // A standing approval is in the region, like that of a call, and the region checks each use. Its id is a keyed digest
 // of the project and the rule, which the hook computes anew for each call. The file in the home grants nothing. It has
 // the project's path for the list, and saves a request to the region before every other question.
+
+const dirStanding = "standing"
 
 // StandingIDDigits is the length of the short id of a standing approval.
 const StandingIDDigits = 12
@@ -52,6 +55,11 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("%.60q is neither a waiting call nor a rule that asks: "+
 			"use the id or the rule's name from the question", rule)
 	}
+	asking := policy.Rules[i]
+	if team := asking.ApproverTeam(); team != "" {
+		return nil, fmt.Errorf("the rule %s needs a signature of the team %s for each call: approve without --always",
+			asking.Name, team)
+	}
 	if project == "" {
 		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: " +
 			"approve it without --always")
@@ -62,8 +70,7 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, errors.New("the project's folder was moved or deleted")
 	}
 
-	asking := policy.Rules[i]
-	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, asking.Name, asking.Match, toolVersion})
+	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, constitution.RuleDigest(&asking), toolVersion})
 	return &StandingApproval{
 		ID:          m.settings.Keyed("standing", string(scope)),
 		Rule:        asking.Name,

@@ -119,6 +119,7 @@ func (c *container) join(ctx context.Context) (*invited.Agent, *govern.Governor,
 	home, err := govern.OpenAlone(ctx, c.dir, settings.Alone{
 		AgentID:  agent.ID,
 		Key:      agent.Key,
+		CallKey:  agent.CallKey,
 		URL:      agent.URL(),
 		Client:   agent.HTTPClient(),
 		Region:   agent.Region,

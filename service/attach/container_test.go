@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
@@ -211,5 +212,44 @@ func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
 	takeInvitation()
 	if got, want := os.Getenv(invitation.Env), "withheld-c8370b2233a529c9"; got != want {
 		t.Errorf("child processes get %q, want %q", got, want)
+	}
+}
+
+func TestAnApprovalOutlastsItsContainer(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+	input, err := govern.ParseInput([]byte(`{"amount":900}`))
+	must(t, err)
+
+	// Each attempt is made by a new container, with its own key and folders.
+	attempt := func(line string) govern.Decision {
+		t.Setenv(envOutbox, t.TempDir())
+		container := openWith(t, line)
+		defer func() { must(t, container.Close(t.Context())) }()
+		run(t, container, "first")
+
+		pays := &effect.Declaration{Does: "pays"}
+		refund := &govern.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Folder: t.TempDir()}
+		return container.Before(t.Context(), refund)
+	}
+
+	id := attempt(line).Approval
+	inbox, err := region.operator.Client.Inbox(t.Context(), client.Inbox{Call: id})
+	if err != nil || len(inbox) != 1 || !strings.Contains(inbox[0].Text, `"amount":900`) {
+		t.Fatalf("the inbox has %+v (%v), want the refund with its amount", inbox, err)
+	}
+	signed := client.GrantFor(&inbox[0], time.Now().Add(time.Hour))
+	receipt, err := region.operator.Client.Approve(t.Context(), signed, client.Operator(region.node.Operator))
+	must(t, err)
+	must(t, receipt.Err())
+
+	if got := attempt(region.invite("others")); got.Approval == "" || got.Approval == id {
+		t.Errorf("with another invitation: %+v, want that it waits under another id", got)
+	}
+	if got := attempt(line); got.Verdict != effect.Allow {
+		t.Errorf("in the next replica: %+v, want that it runs", got)
+	}
+	if got := attempt(line); got.Approval != id {
+		t.Errorf("in a third: %+v, want that it waits again as %s", got, id)
 	}
 }

@@ -1,6 +1,7 @@
 package calltext
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 
@@ -77,3 +78,38 @@ func shortened(v any, limit int) any {
 
 // NodeRefuses reports whether a node would find a credential in a string of a proof. It searches the string as JSON.
 func NodeRefuses(text string) bool { return secret.In(string(pci.AppendString(nil, text))) }
+
+// MaskedInFull returns valid JSON without its secrets. Unlike [MaskedInput], it cuts no text and rounds no number,
+// because a person signs the result. It returns nil for anything else.
+func MaskedInFull(text json.RawMessage) json.RawMessage {
+	var rounded, exact any
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if decoder.Decode(&exact) != nil {
+		return nil
+	}
+
+	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes nil, and is restored like the others
+	return homefile.Encode(withExactNumbers(secret.MaskValue(rounded), exact))
+}
+
+// withExactNumbers replaces the numbers in a masked value by those in the same places of the original.
+func withExactNumbers(masked, exact any) any {
+	switch masked := masked.(type) {
+	case float64, nil:
+		if number, ok := exact.(json.Number); ok {
+			return number
+		}
+	case []any:
+		list, _ := exact.([]any)
+		for i := range min(len(masked), len(list)) {
+			masked[i] = withExactNumbers(masked[i], list[i])
+		}
+	case map[string]any:
+		object, _ := exact.(map[string]any)
+		for name, value := range masked {
+			masked[name] = withExactNumbers(value, object[name])
+		}
+	}
+	return masked
+}

@@ -159,6 +159,8 @@ func (p *pendingCall) correct(ran *pendingCall) {
 	p.Private = p.Private || ran.Private
 	p.Data.Input = ran.Data.Input
 	p.Data.Effects = ran.Data.Effects
+	p.Data.Cleared = ran.Data.Cleared
+	p.Data.Amounts = ran.Data.Amounts
 	p.Data.OperationType = ran.Data.OperationType
 	p.Data.Task = ran.Data.Task
 

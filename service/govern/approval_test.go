@@ -40,9 +40,7 @@ func approve(t *testing.T, n *nodetest.Node, h *Governor, w *approval.Request, o
 	if err := r.Err(); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Approvals().Approve(w, until, once); err != nil {
-		t.Fatal(err)
-	}
+	h.Approvals().Decided(w, client.Operator(n.Operator).AgentID, true)
 }
 
 // waits makes a call that needs an approval, and returns the waiting call.
@@ -82,14 +80,12 @@ func TestApproval(t *testing.T) {
 	}
 
 	tell(t, h, bashAfter("s1", "t3", askedCommand, wentWell))
-	if next := waits(t, h, described("t4", "Reset")); next.Approved() {
-		t.Error("one approval was used twice")
-	}
+	waits(t, h, described("t4", "Reset"))
 
 	flush(t, h)
 	var approved []recordedProof
 	for _, p := range ledger(t, n) {
-		if strings.Contains(p.session, "-approved-") {
+		if strings.Contains(p.session, "-ahead-") {
 			approved = append(approved, p)
 		}
 	}
@@ -99,28 +95,8 @@ func TestApproval(t *testing.T) {
 	}
 
 	records := logged(t, h)
-	if r := records[2]; r.Approval != w.Call || r.Result != store.ResultDone || r.Decision != effect.Ask {
+	if r := records[1]; r.Approval != w.Call || r.Result != store.ResultDone || r.Decision != effect.Ask {
 		t.Errorf("the log has %+v, want an approved call that was done", r)
-	}
-}
-
-// TestOneIDForACall checks that a call waits under the id that it has in the log, until its approval is over.
-func TestOneIDForACall(t *testing.T) {
-	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	waits(t, h, bashBefore("s1", "t2", askedCommand))
-	if r := logged(t, h); r[0].ID != w.ID || r[1].Waiting != w.ID || r[1].Awaits != "" {
-		t.Errorf("the call waits as %s, and the log has %+v and %+v; want the id of the first, and that the second only names it",
-			w.ID, r[0], r[1])
-	}
-	if err := h.Approvals().Approve(w, time.Now().Add(-time.Second), true); err != nil {
-		t.Fatal(err)
-	}
-
-	next := waits(t, h, bashBefore("s1", "t3", askedCommand))
-	if all := h.Approvals().WaitingCalls(); next.ID != logged(t, h)[2].ID || len(all) != 1 {
-		t.Errorf("after the approval expired, %d calls wait, the new one as %s; want only the third attempt",
-			len(all), next.ID)
 	}
 }
 
@@ -137,109 +113,7 @@ func TestApprovalForAWhile(t *testing.T) {
 		}
 	}
 
-	if other := waits(t, h, bashBefore("s1", "t4", askedCommand+" HEAD~1")); other.Approved() {
-		t.Error("another call uses the approval")
-	}
-}
-
-// TestForgedApproval edits the home, as an agent might, but has no signed approval.
-func TestForgedApproval(t *testing.T) {
-	check.E2E(t)
-
-	n := region(t)
-	h := newHome(t, n.URL)
-	flush(t, h)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
-		t.Fatal(err)
-	}
-	if s := tell(t, h, bashBefore("s1", "t2", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "the region refused the approval") {
-		t.Errorf("%+v, want a denial by the region", s)
-	}
-	if err := n.Down(); err != nil {
-		t.Fatal(err)
-	}
-	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
-		t.Fatal(err)
-	}
-	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "could not be used") {
-		t.Errorf("without a node: %+v, want a denial", s)
-	}
-}
-
-// TestCheck changes a waiting call as an agent might, so that a person would read one command and approve another.
-func TestCheck(t *testing.T) {
-	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approvals().Check(w); err != nil {
-		t.Fatal(err)
-	}
-
-	w.Text = []byte(`{"command":"git status"}`)
-	if err := homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), w, false); err != nil {
-		t.Fatal(err)
-	}
-
-	changed, err := h.Approvals().WaitingCall(w.ID)
-	if err != nil || changed.Command() != "git status" {
-		t.Fatalf("after the edit, the waiting call is %+v (%v), want git status", changed, err)
-	}
-	if err := h.Approvals().Check(changed); err == nil || !strings.Contains(err.Error(), "do not approve") {
-		t.Errorf("got %v, want a warning", err)
-	}
-}
-
-func TestRefuse(t *testing.T) {
-	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approvals().Refuse(t.Context(), w); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := h.Approvals().WaitingCall(w.ID); !errors.Is(err, approval.ErrNotWaiting) {
-		t.Errorf("after it was refused: %v, want %v", err, approval.ErrNotWaiting)
-	}
-	if r := logged(t, h)[0]; r.Decision != effect.Deny {
-		t.Errorf("the log has %+v, want a denial", r)
-	}
-
-	for _, id := range []string{"", "../hook", "a/b"} {
-		if _, err := h.Approvals().WaitingCall(id); !errors.Is(err, approval.ErrNotWaiting) {
-			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotWaiting)
-		}
-	}
-}
-
-// TestWaitingCallsAreBounded makes more calls than may wait.
-func TestWaitingCallsAreBounded(t *testing.T) {
-	h := newHome(t)
-	j := &RuleDecision{Verdict: effect.Ask}
-	for i := range approval.WaitingMax + 5 {
-		e := eventFor(t, bashBefore("s1", "t", askedCommand+strings.Repeat(" ", i)))
-		if _, err := h.Approvals().Hold(h.newRequest(&attempt{call: e, ruled: j, line: &store.LogLine{ID: store.NewID(), At: store.TimeText(time.Now().Add(time.Duration(i) * time.Millisecond))}}), ""); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	if all := h.Approvals().WaitingCalls(); len(all) != approval.WaitingMax {
-		t.Errorf("%d calls wait, want %d", len(all), approval.WaitingMax)
-	}
-}
-
-// TestForgedReceipt puts a file beside a waiting call that says that the region accepted its step.
-func TestForgedReceipt(t *testing.T) {
-	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
-	if err := h.Approvals().Approve(w, time.Now().Add(time.Hour), true); err != nil {
-		t.Fatal(err)
-	}
-
-	forged := `{"version":2,"steps":[],"waiting":"` + w.ID + `","proofs":[{"name":"SUCCESS"}],"turn":{}}`
-	if err := os.WriteFile(h.Path("waiting", w.ID+".item"), []byte(forged), homefile.FileMode); err != nil {
-		t.Fatal(err)
-	}
-	if s := tell(t, h, bashBefore("s1", "t2", askedCommand)); s.decision() != "deny" {
-		t.Errorf("%+v, want a denial", s)
-	}
+	waits(t, h, bashBefore("s1", "t4", askedCommand+" HEAD~1"))
 }
 
 // TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval
@@ -376,27 +250,58 @@ func TestCallsAcrossANewName(t *testing.T) {
 
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
 	w, err := h.Approvals().WaitingCall(id)
-	if err = errors.Join(err, h.Approvals().Check(w)); err != nil || w.AgentID != "ada-vm2.claude-code" {
+	if err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
 
-	approve(t, n, h, w, true) // the region knows the new agent only from the result of t2
+	approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), true) // the new agent asks again
 	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.out != "{}\n" {
 		t.Errorf("after the approval: %+v, want no opinion", s)
 	}
 }
 
-func TestHomeWithPatternInItsPath(t *testing.T) {
-	h, err := Open(t.TempDir() + "/[work]")
-	if err != nil {
-		t.Fatal(err)
+// An agent edits the copy of a waiting call, so that a person would read one command and approve another.
+func TestCheck(t *testing.T) {
+	h := newHome(t)
+	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
+
+	for name, edit := range map[string]func(*approval.Request){
+		"input":   func(r *approval.Request) { r.Text = []byte(`{"command":"git status"}`) },
+		"context": func(r *approval.Request) { r.Context = []byte(`{"user":"ada"}`) },
+		"folder":  func(r *approval.Request) { r.Folder = "/tmp" },
+		"agent":   func(r *approval.Request) { r.AgentID += "x" },
+		"effects": func(r *approval.Request) { r.Effects = nil },
+	} {
+		forged := *w
+		edit(&forged)
+		succeed(t, homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), &forged, false))
+
+		_, err := h.Approvals().WaitingCall(w.Call)
+		if listed := h.Approvals().WaitingCalls(); !errors.Is(err, approval.ErrChanged) || len(listed) > 0 {
+			t.Errorf("with another %s: %v, and %d are listed; want a warning and none", name, err, len(listed))
+		}
 	}
 
-	e := &Call{Tool: "Bash"}
-	if _, err := h.Approvals().Hold(h.newRequest(&attempt{call: e, ruled: &RuleDecision{}, line: &store.LogLine{ID: store.NewID(), At: store.TimeText(time.Now())}}), ""); err != nil {
-		t.Fatal(err)
+	for _, id := range []string{"", "../../../hook", "0123456789ab"} {
+		if _, err := h.Approvals().WaitingCall(id); !errors.Is(err, approval.ErrNotWaiting) {
+			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotWaiting)
+		}
 	}
-	if all := h.Approvals().WaitingCalls(); len(all) != 1 {
-		t.Errorf("%d calls wait in %s, want 1", len(all), h.Dir)
+}
+
+func TestWaitingCallsAreBounded(t *testing.T) {
+	h, err := Open(t.TempDir() + "/[a pattern]")
+	succeed(t, err)
+
+	for i := range approval.WaitingMax + 2 {
+		request := h.newRequest(h.newAttempt(callOf(t, "refund", fmt.Sprintf(`{"order":%d}`, i)), time.Now()))
+		request.AgentID = h.AgentID("bot")
+		request.KeptUntil = time.Now().Add(time.Hour)
+		h.Approvals().Identify(request)
+		succeed(t, h.Approvals().KeepCopy(request))
+	}
+
+	if all := h.Approvals().WaitingCalls(); len(all) != approval.WaitingMax {
+		t.Errorf("%d calls have a copy, want %d", len(all), approval.WaitingMax)
 	}
 }

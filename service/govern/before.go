@@ -3,11 +3,11 @@ package govern
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
@@ -20,13 +20,19 @@ type attempt struct {
 	line    *store.LogLine // first line in the log
 	pending *pendingCall   // has the call's first step, also if the call is denied
 	began   time.Time
+
+	inquiry         // only if a rule asks or has a limit
+	refusedSessions []refusedSession
+	shares          string // record of the first integration's call, whose approval or count covers this attempt
 }
 
 // Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call
 // only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
 // [Governor.End].
 //
-// A repeat of a call, with the same id and input, gets the same answer and is not recorded again. If the answer has
+// A call that waits for a person is recorded once, however often and under whatever ids it is repeated.
+//
+// A repeat of any other call, with the same id and input, gets the same answer and is not recorded again. If the answer has
 // changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
 // once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
 // that is asked about again after it was recorded may run again, and is recorded again.
@@ -71,12 +77,6 @@ func (g *Governor) newAttempt(call *Call, began time.Time) *attempt {
 	line, ruled := g.judge(call, began)
 	line.Observed = g.Config.Mode == settings.Observe && ruled.Verdict != effect.Allow
 
-	// A person must not sign what they cannot read.
-	needsSignature := ruled.Verdict == effect.Ask && !call.CanAsk && !line.Observed
-	if needsSignature && len(call.Input.Canonical()) > approval.ReadableMax {
-		line.Decision = effect.Deny
-	}
-
 	att := &attempt{call: call, ruled: ruled, line: line, began: began}
 	att.pending = g.newPendingCall(att)
 	return att
@@ -111,7 +111,7 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 	}
 
 	if decision.Verdict == effect.Deny {
-		_ = g.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+		decision = g.deliver(ctx, att, decision)
 	}
 	decision.Reason += falseAlarmHint
 	if policy, _ := g.PolicyOrDefault(); len(g.Unsigned(policy)) > 0 {
@@ -126,9 +126,9 @@ const unsignedHint = " Also tell the user that changes of bizra's rules or setti
 
 // answerOnce decides about a call, and stores all that follows from the answer in one transaction.
 func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, error) {
-	// An approval is used in the region, outside of the transaction. A repeat must wait for that, or it would find the
-	// approval spent.
-	if att.ruled.Verdict == effect.Ask && att.call.ID != "" {
+	// An approval or a limit is used in the region, outside of the transaction. A repeat must wait for that, or it
+	// would use it again.
+	if len(att.ruled.regionalRules()) > 0 && att.call.ID != "" {
 		lock, err := g.lockCall(ctx, att.call)
 		if err != nil {
 			return Decision{}, err
@@ -136,6 +136,19 @@ func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, erro
 		defer lock.Close()
 	}
 
+	for {
+		decision, err := g.decideAndStore(ctx, att)
+		if !errors.Is(err, errSharedAlready) {
+			return decision, err
+		}
+		att.shares = ""
+	}
+}
+
+// errSharedAlready ends the transaction of an attempt if an equal one has just joined the first integration's call.
+var errSharedAlready = errors.New("another run has taken the approval")
+
+func (g *Governor) decideAndStore(ctx context.Context, att *attempt) (Decision, error) {
 	decision, err := g.enforce(ctx, att)
 	if err != nil {
 		return decision, err
@@ -143,7 +156,7 @@ func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, erro
 
 	keys := g.keysOf(att.call)
 	err = g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAnswer(tx, att, keys, decision) })
-	if err == nil && att.pending.usedApproval() {
+	if err == nil && att.pending.inLedger() {
 		g.approved.add(att.call, att.pending)
 	}
 	return decision, err
@@ -152,8 +165,12 @@ func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, erro
 // storeAnswer stores an attempt, unless the store has its call already: from another integration, or from an earlier
 // attempt with the same answer.
 func (g *Governor) storeAnswer(tx *store.Tx, att *attempt, keys callKeys, decision Decision) error {
-	if first := g.findFirstIntegration(tx, att); first != nil {
-		if decision.Verdict == effect.Allow && !att.pending.usedApproval() {
+	first := g.findFirstIntegration(tx, att)
+	if att.shares != "" && (first == nil || first.Record != att.shares) {
+		return errSharedAlready
+	}
+	if first != nil {
+		if decision.Verdict == effect.Allow && !att.pending.inLedger() {
 			join(tx, first, att, keys)
 			return nil
 		}
@@ -177,7 +194,15 @@ func (g *Governor) storeAnswer(tx *store.Tx, att *attempt, keys callKeys, decisi
 
 // storeAttempt logs an attempt. A denial goes to the outbox, and any other call becomes pending.
 func (g *Governor) storeAttempt(tx *store.Tx, att *attempt, verdict effect.Verdict) error {
+	if att.waits && att.isOnlyPolling(tx) {
+		tx.Sync() // the process that stored the request may have been killed before its sync
+		return nil
+	}
+
 	att.log(tx)
+	if err := g.closeRefused(tx, att); err != nil {
+		return err
+	}
 	if verdict == effect.Deny {
 		return g.addDenial(tx, att)
 	}
@@ -206,23 +231,50 @@ func (g *Governor) addDenial(tx *store.Tx, att *attempt) error {
 	turn.Denials = append(turn.Denials, store.Denial{Tool: att.call.Tool, Rule: att.ruled.Rule, Reason: reason})
 	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
 
-	return g.Outbox().Add(tx, turn, att.pending.item(store.ItemDenied, att.pending.denied()))
+	return g.Outbox().Add(tx, turn, att.denialItem(tx))
 }
 
-// reject denies a call that the application has rejected, and ends its approval. Otherwise the model could repeat the
-// call, which would then run with the person's signature and without a question to the application.
-func (g *Governor) reject(ctx context.Context, att *attempt) Decision {
-	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
+// denialItem returns the record of a call that did not run.
+func (att *attempt) denialItem(tx *store.Tx) *store.Item {
+	if att.waits {
+		return att.requestItem(tx)
+	}
 
-	approvals := g.Approvals()
-	rejected := g.newRequest(att)
-	for _, waiting := range approvals.WaitingCalls() {
-		if !approvals.IsFor(waiting, rejected, att.call.Session) {
+	// The region has denied the call's step. The end of that session names the line as it is now.
+	if len(att.line.Proofs) > 0 {
+		item := att.pending.item(store.ItemDenied, att.pending.outcome(outbox.ClosingData(nil)))
+		item.Session = att.line.Proofs[0].Session
+		return item
+	}
+
+	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
+	data := att.pending.denied()
+	if att.ruled.Shared != effect.Deny {
+		data.To = outbox.StateSuspended
+		data.Task = ""
+		data.Reason = "the agent's machine denied a call"
+	}
+	return att.pending.item(store.ItemDenied, data.Step())
+}
+
+// closeRefused ends the sessions in which the region has refused an attempt, except the one that has its record.
+func (g *Governor) closeRefused(tx *store.Tx, att *attempt) error {
+	for _, session := range att.refusedSessions {
+		if len(att.line.Proofs) > 0 && att.line.Proofs[0].Session == session.id {
 			continue
 		}
-		if err := approvals.Refuse(ctx, waiting); err != nil {
-			denied.Warning = Explain(err)
+		if err := g.Outbox().CloseSession(tx, tx.Turn(att.call.Session), session.agent, session.id); err != nil {
+			return err
 		}
 	}
-	return denied
+	return nil
+}
+
+// storeAndDeliver records the denial of a call that no integration repeats by its id.
+func (g *Governor) storeAndDeliver(ctx context.Context, att *attempt, denial Decision) (Decision, error) {
+	err := g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Deny) })
+	if err != nil {
+		return denial, err
+	}
+	return g.deliver(ctx, att, denial), nil
 }

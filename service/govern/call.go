@@ -27,7 +27,7 @@ const ContextBytesMax = 4 << 10
 // is not the hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none
 // of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a
 // proxy's ID must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the
-// CLI's Session.
+// CLI's Session. An SDK sets no Event, and finds the gateway's call by its tool and its arguments.
 type Call struct {
 	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
 	Session string    // the agent's id of its conversation or run
@@ -48,6 +48,8 @@ type Call struct {
 	// Definition is a digest of the tool's definition, or "". It is in the proof, and an approval ends if it changes.
 	Definition string
 	Writes     bool // an annotation says that the tool writes; that can only add an effect
+
+	Defaults []string // names of the arguments that have their default value, so that a model may have left them out
 
 	// The rest is optional, and changes no decision.
 	AgentVersion string

@@ -527,9 +527,8 @@ func TestRepeatedChainSpendsOneApproval(t *testing.T) {
 	}
 
 	checkStories(t, n, seen, []string{"open computing#t2"}, "before the call runs")
-	succeed(t, h.Approvals().Approve(w, time.Now().Add(time.Hour), true)) // as an agent could write it
-	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "refused the approval") {
-		t.Errorf("a second use: %+v, want the region's refusal", s)
+	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "bizra approve") {
+		t.Errorf("a second use: %+v, want that it waits again", s)
 	}
 }
 

@@ -3,133 +3,94 @@ package govern
 import (
 	"context"
 	"fmt"
-	"strings"
+	"slices"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
-// enforce turns what the rules say into the answer for the agent. If a rule asks, it may use an approval in the region.
+// enforce turns what the rules say into the answer for the agent. It may use an approval or a limit in the region.
 func (g *Governor) enforce(ctx context.Context, att *attempt) (Decision, error) {
 	ruled := att.ruled
 	switch {
-	case ruled.Verdict == effect.Allow || att.line.Observed:
+	case g.Config.Mode == settings.Observe, ruled.Verdict == effect.Allow && len(ruled.limits()) == 0:
 		return g.allow(), nil
-	case ruled.Verdict != effect.Ask:
+	case ruled.Verdict == effect.Deny:
 		return Decision{Verdict: effect.Deny, Reason: ruled.reason()}, nil
-	case att.line.Decision == effect.Deny:
-		const tooLong = "%s The call has %d bytes, and a person can approve at most %d. Divide it into smaller calls."
-		reason := fmt.Sprintf(tooLong, ruled.reason(), len(att.call.Input.Canonical()), approval.ReadableMax)
-		return Decision{Verdict: effect.Deny, Reason: reason}, nil
 	}
 
-	request := g.newRequest(att)
-	if g.runsApproved(att, request) || g.sharesApproval(ctx, att) {
+	ctx, cancel := forRegion(ctx)
+	defer cancel()
+
+	g.beginInquiry(att)
+	if g.runsApproved(att) || g.sharesDecision(ctx, att) {
 		return g.allow(), nil
 	}
 
-	// The call's own approval comes before a standing one and before a click, so that none is left over.
-	if g.Approvals().IsApproved(request, att.call.Session) {
-		return g.needApproval(ctx, att, request)
+	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
+	needsSignature := !att.clickIsEnough() && slices.ContainsFunc(ruled.regionalRules(), asks)
+	if needsSignature || att.note.Record != "" {
+		g.inquire(ctx, att)
 	}
 
-	accepted := g.useStanding(ctx, att, request)
-	if accepted {
+	if ruled.Verdict == effect.Allow {
+		if decision, settled := g.applyLimits(ctx, att); settled {
+			return decision, nil
+		}
+	}
+	return g.askPerson(ctx, att)
+}
+
+// storeReserve is the part of a call's time that a silent region must leave for storing the answer.
+const storeReserve = 2 * time.Second
+
+// forRegion returns the context for asking the region about a call.
+func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
+	deadline, limited := ctx.Deadline()
+	if !limited {
+		return context.WithTimeout(ctx, recordTimeout)
+	}
+	return context.WithDeadline(ctx, deadline.Add(-storeReserve))
+}
+
+// askPerson answers a call about which a rule asks.
+func (g *Governor) askPerson(ctx context.Context, att *attempt) (Decision, error) {
+	// A decision about this very call comes first, so that no approval is left over and a rejection is final.
+	if isDecided := att.known.State != "" && att.known.State != outcome.RequestWaiting; isDecided {
+		return g.needSignature(ctx, att)
+	}
+
+	if g.useStanding(ctx, att) {
 		return g.allow(), nil
 	}
-
-	if att.call.CanAsk {
+	if att.clickIsEnough() {
 		att.pending.Data.Approval = store.ApprovalClick // recorded only if the call runs
-		return Decision{Verdict: effect.Ask, Reason: ruled.reason() + g.standingHint(att, "")}, nil
+		return Decision{Verdict: effect.Ask, Reason: att.ruled.reason() + g.standingHint(att, "")}, nil
 	}
-	return g.needApproval(ctx, att, request)
+	return g.wait(att, "")
 }
 
-// newRequest returns what a person would have to approve.
-func (g *Governor) newRequest(att *attempt) *approval.Request {
-	request := &approval.Request{
-		ID:          att.line.ID,
-		At:          att.line.At,
-		AgentID:     g.AgentID(att.call.Agent),
-		Project:     att.line.Project,
-		Folder:      att.line.Folder,
-		Tool:        att.call.Tool,
-		Input:       att.call.Input,
-		Text:        att.call.Input.AppendCanonical(nil),
-		Effects:     att.ruled.Effects,
-		Rule:        att.ruled.Rule,
-		Message:     att.ruled.Message,
-		ToolVersion: att.call.toolVersion(),
-	}
-	g.Approvals().Identify(request, att.call.Session)
-	return request
+// clickIsEnough reports whether the question of an agent's CLI can approve a call. The call runs right after the click,
+// so the region could no longer check a signer or refuse it for a limit.
+func (att *attempt) clickIsEnough() bool {
+	rules := att.ruled.regionalRules()
+	needsRegion := func(rule *effect.Rule) bool { return rule.By != "" || !asks(rule) }
+
+	// The region may name a rule that this machine does not have yet.
+	isKnown := att.ruled.Rule == "" ||
+		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == att.ruled.Rule })
+	return att.call.CanAsk && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
-// needApproval denies a call until a person has signed an approval, which it then uses.
-func (g *Governor) needApproval(ctx context.Context, att *attempt, request *approval.Request) (Decision, error) {
-	waiting, err := g.Approvals().Hold(request, att.call.Session)
-	if err != nil {
-		return Decision{}, err
-	}
-	if !waiting.Approved() {
-		return g.denyUntilApproved(att, waiting, ""), nil
-	}
-
-	// The approval is for the name that another integration has for the agent.
-	if waiting.Call != request.Call {
-		_, agent, _ := strings.Cut(waiting.AgentID, ".")
-		att.pending.Agent = g.AgentID(agent)
-	}
-
-	proof, unusable := g.Approvals().Spend(ctx, waiting, att.pending.Agent, att.pending.Data)
-	if unusable == nil {
-		g.markApproved(att, waiting.Call, *waiting, proof)
-		return g.allow(), nil
-	}
-	if proof != (store.Proof{}) {
-		att.line.Proofs = []store.Proof{proof}
-	}
-
-	// If the region refused the approval, its request is gone, and this attempt waits for a new one.
-	waiting, err = g.Approvals().Hold(request, att.call.Session)
-	if err != nil {
-		return Decision{}, err
-	}
-	return g.denyUntilApproved(att, waiting, fmt.Sprintf(" A person approved this call, but %v.", unusable)), nil
-}
-
-// markApproved notes that the region has accepted a call, in a session of its own, under the approval with an id.
-func (g *Governor) markApproved(att *attempt, id string, request approval.Request, proof store.Proof) {
-	// A second integration has the same input, unless the first one is the gateway.
-	if att.call.Event != EventGateway {
-		request.Text = nil
-	}
-	att.pending.Session = proof.Session
-	att.pending.Data.Approval = id
-	att.pending.Request = &request
-
-	att.line.Proofs = []store.Proof{proof}
-	att.line.Approval = id
-	att.line.Approver = proof.Approver // from the receipt, because the request's file may name anybody
-	att.line.ApprovedBy = g.Config.Person
-}
-
-// denyUntilApproved notes under which request a call waits, and tells the agent how to go on.
-func (g *Governor) denyUntilApproved(att *attempt, waiting *approval.Request, remark string) Decision {
-	att.line.Waiting = waiting.ID
-	if isFirstAttempt := waiting.ID == att.line.ID; isFirstAttempt {
-		att.line.Awaits = waiting.Call
-		att.pending.Data.Meta.Awaits = waiting.Call
-	} else {
-		att.pending.Data.Meta.Repeats = waiting.ID
-	}
-
-	reason := fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.%s",
-		att.ruled.reason(), remark, waiting.ID, g.standingHint(att, waiting.ID))
-	return Decision{Verdict: effect.Deny, Approval: waiting.ID, Reason: reason}
+// denyAnyway denies a call for a reason beside its rule.
+func (g *Governor) denyAnyway(att *attempt, why string) Decision {
+	att.line.Decision = effect.Deny
+	att.pending.Data.Meta.Log.Digest = g.LogDigest(att.line)
+	return Decision{Verdict: effect.Deny, Reason: att.ruled.reason() + " " + why}
 }
 
 func (g *Governor) allow() Decision {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
@@ -40,26 +41,31 @@ type falseAlarmKey struct {
 	digest string // of the value
 }
 
+type falseAlarm struct {
+	request *approval.Request
+	once    bool // it was approved for a single use, and not for a period
+}
+
 // falseAlarms has the approvals that the region has confirmed. They are not in a file, because an agent could write it.
 type falseAlarms struct {
 	mu        sync.Mutex
-	confirmed map[falseAlarmKey]*approval.Request
+	confirmed map[falseAlarmKey]*falseAlarm
 }
 
-func (f *falseAlarms) get(key falseAlarmKey) *approval.Request {
+func (f *falseAlarms) get(key falseAlarmKey) *falseAlarm {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.confirmed[key]
 }
 
-func (f *falseAlarms) add(key falseAlarmKey, request *approval.Request) {
+func (f *falseAlarms) add(key falseAlarmKey, alarm *falseAlarm) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	if f.confirmed == nil || len(f.confirmed) >= falseAlarmsMax {
-		f.confirmed = map[falseAlarmKey]*approval.Request{}
+		f.confirmed = map[falseAlarmKey]*falseAlarm{}
 	}
-	f.confirmed[key] = request
+	f.confirmed[key] = alarm
 }
 
 func (f *falseAlarms) forget(key falseAlarmKey) {
@@ -73,21 +79,20 @@ func (g *Governor) alarmKey(scope falseAlarmScope, found secret.Credential) fals
 }
 
 // isFalseAlarm reports whether a confirmed approval still applies, and forgets it if not. One for a single use lasts
-// for its session. One for a period can expire, or be ended. Its file can end it, but only the region can uphold it.
+// for its session. One for a period can expire, or be ended. Only the region can uphold it.
 func (g *Governor) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
-	request := g.falseAlarms.get(key)
-	if request == nil {
+	alarm := g.falseAlarms.get(key)
+	if alarm == nil {
 		return false
 	}
-	if request.Once {
+	if alarm.once {
 		return true
 	}
 
-	if file, err := g.Approvals().WaitingCall(request.ID); err == nil && !file.Ending {
-		signed, found := g.Approvals().Signed(ctx, request)
-		if found && !signed.Once && signed.Spent == nil && time.Now().UnixMilli() < int64(signed.Until) {
-			return true
-		}
+	ctx, cancel := context.WithTimeout(ctx, approval.StandingTimeout)
+	defer cancel()
+	if known, _ := g.Approvals().State(ctx, alarm.request); known.State == outcome.RequestApproved && !known.Once {
+		return true
 	}
 
 	g.falseAlarms.forget(key)
@@ -246,17 +251,20 @@ func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAla
 	}
 
 	att := g.falseAlarmAttempt(&ruled, key, what, place)
-	request := g.newRequest(att)
-	decision, err := g.needApproval(ctx, att, request)
+	regional, cancel := forRegion(ctx)
+	defer cancel()
+	g.beginInquiry(att)
+	g.inquire(regional, att)
+
+	decision, err := g.needSignature(regional, att)
 	switch {
 	case err != nil:
 	case decision.Verdict == effect.Allow:
 		err = g.confirmFalseAlarm(ctx, att, key)
-	case decision.Approval == att.line.ID:
-		// Only the first attempt is recorded. Later ones find that the call waits already.
-		err = g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Deny) })
-	case g.Approvals().IsApproved(request, key.session):
-		decision.Warning = "It has an approval, but the region has not confirmed that: see `bizra status`."
+	case att.waits || len(att.refusedSessions) > 0:
+		decision, err = g.storeAndDeliver(ctx, att, decision)
+	default:
+		decision.Warning = att.whyHopeless()
 	}
 
 	if err != nil {
@@ -293,12 +301,7 @@ func (g *Governor) falseAlarmAttempt(ruled *RuleDecision, key falseAlarmKey, wha
 
 // confirmFalseAlarm remembers the approval that an attempt has used, and records its call as done.
 func (g *Governor) confirmFalseAlarm(ctx context.Context, att *attempt, key falseAlarmKey) error {
-	// The request is from a file. With Once in it, an agent could make an approval outlast its period.
-	used := att.pending.Request
-	confirmed := &approval.Request{ID: used.ID, Call: used.Call, AgentID: att.pending.Agent}
-	signed, _ := g.Approvals().Signed(ctx, confirmed) // without an answer, the next use asks again
-	confirmed.Once = signed.Once
-	g.falseAlarms.add(key, confirmed)
+	g.falseAlarms.add(key, &falseAlarm{request: att.request, once: att.known.Once})
 
 	err := g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Allow) })
 	if err != nil {

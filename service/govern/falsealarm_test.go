@@ -5,10 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -39,8 +37,7 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 		elsewhere.Session = "other"
 
 		wantLeaves(t, h, "at first", request, false)
-		succeed(t, h.Approvals().Approve(h.Approvals().WaitingCalls()[0], time.Now().Add(time.Hour), once))
-		reason := wantLeaves(t, h, "with an approval that an agent wrote", request, false)
+		reason := wantLeaves(t, h, "the second time", request, false)
 
 		waiting := h.Approvals().WaitingCalls()[0]
 		quotesValue := strings.Contains(string(waiting.Text), leakedToken[4:])
@@ -54,7 +51,7 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 		wantLeaves(t, h, "with another value too", &another, false)
 		wantLeaves(t, h, "in another session", &elsewhere, !once)
 		if !once {
-			succeed(t, h.Approvals().Refuse(t.Context(), waiting))
+			succeed(t, h.Approvals().Withdraw(t.Context(), waiting))
 			wantLeaves(t, h, "after the end of the approval", request, false)
 		}
 		flush(t, h)
@@ -96,11 +93,10 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		call := func() *Call { return callWith(t, c.tool, c.input, value) }
 
 		wantVerdict(t, h, c.tool+" at first", call(), effect.Deny)
-		succeed(t, h.Approvals().Approve(h.Approvals().WaitingCalls()[0], time.Now().Add(time.Hour), true))
 		denied := h.Before(t.Context(), call())
 		waiting := h.Approvals().WaitingCalls()[0]
 		if denied.Verdict != effect.Deny || !strings.Contains(denied.Reason, "bizra approve "+waiting.ID) {
-			t.Fatalf("%s with an approval that an agent wrote: got %+v, want a denial with an id", c.tool, denied)
+			t.Fatalf("%s the second time: got %+v, want a denial with an id", c.tool, denied)
 		}
 		if text := string(waiting.Text); strings.Contains(text, value[4:]) || !strings.Contains(text, value[37:]) {
 			t.Errorf("the person reads %s, want only the ends of the value", text)
@@ -164,32 +160,27 @@ func TestAnAgentCannotProlongAFalseAlarm(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t)
-	for _, claimsOnce := range []bool{true, false} {
-		h := newHome(t, n.URL)
-		request := promptTo(TierPool, leakedToken)
-		request.Agent = fmt.Sprint("once-", claimsOnce)
-		want := func(when string, verdict effect.Verdict) {
-			t.Helper()
-			call := callWith(t, "Write", writesToken, leakedToken)
-			call.Agent = request.Agent
-			wantVerdict(t, h, when, call, verdict)
-			wantLeaves(t, h, when, request, verdict == effect.Allow)
-		}
-
-		want("at first", effect.Deny)
-		all := h.Approvals().WaitingCalls()
-		for _, waiting := range all {
-			approve(t, n, h, waiting, false)
-			succeed(t, h.Approvals().Approve(waiting, time.Now().Add((24*time.Hour)), claimsOnce))
-		}
-		want("within the period", effect.Allow)
-
-		for _, waiting := range all {
-			succeed(t, h.Approvals().Refuse(t.Context(), waiting))
-			succeed(t, h.Approvals().Approve(waiting, time.Now().Add((24*time.Hour)), claimsOnce))
-		}
-		want("after the end, with a file that the agent has put back", effect.Deny)
+	h := newHome(t, n.URL)
+	request := promptTo(TierPool, leakedToken)
+	want := func(when string, verdict effect.Verdict) {
+		t.Helper()
+		call := callWith(t, "Write", writesToken, leakedToken)
+		call.Agent = request.Agent
+		wantVerdict(t, h, when, call, verdict)
+		wantLeaves(t, h, when, request, verdict == effect.Allow)
 	}
+
+	want("at first", effect.Deny)
+	all := h.Approvals().WaitingCalls()
+	for _, waiting := range all {
+		approve(t, n, h, waiting, false)
+	}
+	want("within the period", effect.Allow)
+
+	for _, waiting := range all {
+		succeed(t, h.Approvals().Withdraw(t.Context(), waiting), h.Approvals().KeepCopy(waiting))
+	}
+	want("after the end, with a file that the agent has put back", effect.Deny)
 }
 
 func TestWhichSecretsWaitForAPerson(t *testing.T) {
@@ -220,7 +211,7 @@ func TestWhichSecretsWaitForAPerson(t *testing.T) {
 func TestFalseAlarmsInMemoryAreLimited(t *testing.T) {
 	var all falseAlarms
 	for i := range falseAlarmsMax + 1 {
-		all.add(falseAlarmKey{digest: fmt.Sprint(i)}, &approval.Request{})
+		all.add(falseAlarmKey{digest: fmt.Sprint(i)}, &falseAlarm{})
 		if kept := all.get(falseAlarmKey{digest: "0"}) != nil; kept != (i < falseAlarmsMax) {
 			t.Fatalf("after %d approvals, the first is kept: %v", i+1, kept)
 		}

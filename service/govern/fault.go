@@ -191,7 +191,7 @@ func (g *Governor) storeFaultDenial(tx *store.Tx, att *attempt) error {
 	const reason = "the hook could not handle a tool call"
 
 	// The ledger has the digest of the first line, so a second line must say that the call did not run.
-	if att.pending.usedApproval() {
+	if att.pending.inLedger() {
 		att.log(tx)
 		return g.finishUnreported(tx, att.pending, store.ResultBlocked, reason)
 	}

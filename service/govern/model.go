@@ -149,9 +149,9 @@ func (g *Governor) beforeModel(ctx context.Context, att *attempt, request *Model
 	decision.Rule = ruled.Rule
 	decision.Effects = ruled.Effects
 	if decision.Verdict != effect.Allow {
-		decision.Reason += advice
 		g.reservations.release(att.line.ID)
-		_ = g.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+		decision = g.deliver(ctx, att, decision)
+		decision.Reason += advice
 	}
 	return decision
 }
@@ -172,9 +172,9 @@ func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
 	att.line.Observed = g.Config.Mode == settings.Observe && att.ruled.Verdict != effect.Allow
 
 	// The digest of the request would delay the first token, so it is computed with the answer. But if a rule is
-	// against the request, its first step may be submitted now, and it may have a secret.
+	// against the request or counts it, its first step may be submitted now, and it may have a secret.
 	var input any = map[string]string{"tool": ToolModel}
-	if att.ruled.Verdict != effect.Allow {
+	if att.ruled.Verdict != effect.Allow || len(att.ruled.limits()) > 0 {
 		input = recorded{Tool: ToolModel, Sealed: g.SaltedDigest(request.Request)}
 	}
 
@@ -207,7 +207,9 @@ func (g *Governor) answerModelCall(ctx context.Context, att *attempt) Decision {
 		return decision
 	}
 
-	if decision.Verdict == effect.Deny {
+	if att.waits {
+		decision.Record = g.Approvals().Note(att.request).Record
+	} else if decision.Verdict == effect.Deny {
 		decision.Record = att.line.ID
 	}
 	return decision

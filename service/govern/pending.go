@@ -34,8 +34,10 @@ type pendingCall struct {
 	Against    string          `json:"against,omitempty"` // rule that forbids the call
 	Data       outbox.StepData `json:"data"`              // data of the transition to computing
 
-	Request *approval.Request `json:"request,omitempty"` // whose signed approval the call has used
-	Gist    string            `json:"gist,omitempty"`    // only at the gateway; see [Governor.gist]
+	Request   *approval.Request `json:"request,omitempty"`  // of a call that was submitted ahead
+	Checked   []string          `json:"checked,omitempty"`  // the rules for which it was
+	Gist      string            `json:"gist,omitempty"`     // only at the gateway; see [Governor.gist]
+	Arguments []string          `json:"arguments,omitzero"` // only at the gateway; see [Governor.argumentDigests]
 
 	Model *client.Inference `json:"model,omitempty"` // only of a model call
 	Lost  *client.Answered  `json:"lost,omitempty"`  // what is recorded if the gateway is killed before the answer ends
@@ -55,11 +57,15 @@ func (c *Call) pendingKey() string {
 // isOf reports whether an agent has asked about the call through a process; see [Governor.OwnCalls].
 func (p *pendingCall) isOf(agentID, owner string) bool { return p.Agent == agentID && p.Owner == owner }
 
-// usedApproval reports whether the call has used a signed approval. Its first step is then in the ledger already.
-func (p *pendingCall) usedApproval() bool { return p.Session != "" }
+// inLedger reports whether the first step of the call was submitted ahead, for an approval or a limit.
+func (p *pendingCall) inLedger() bool { return p.Session != "" }
 
 func (p *pendingCall) save(tx *store.Tx) {
-	tx.PutPending(store.Pending{Record: p.Record, Session: p.CLI, Key: p.Key, Call: homefile.Marshal(p)})
+	row := store.Pending{Record: p.Record, Session: p.CLI, Key: p.Key, Call: homefile.Marshal(p)}
+	if p.Arguments != nil && p.Data.Meta.Second == nil && !p.Overdue {
+		row.Offered = p.Tool
+	}
+	tx.PutPending(row)
 }
 
 // decodePending leaves out the rows that another program has damaged. Their results are recorded as unjudged calls.
@@ -157,10 +163,10 @@ func (g *Governor) finish(
 	tx.DeletePending(pending.Key, pending.Record)
 	tx.FinishEarlier(pending.Record, result.Result, pending.Changed)
 
-	// The machine may have a new name by now. But a call that used an approval keeps the old one: its first step has
+	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
 	item := pending.item(store.ItemCall, steps...)
-	if !pending.usedApproval() {
+	if !pending.inLedger() {
 		item.Agent = settings.RenamedAgent(item.Agent, g.Config.Name)
 	}
 	return g.Outbox().Add(tx, turn, item)

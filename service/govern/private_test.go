@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/shell"
@@ -157,10 +158,12 @@ func TestEffectsOfTheMemoryTools(t *testing.T) {
 
 func TestAWaitingMemory(t *testing.T) {
 	h := newHome(t, "unix:///nowhere")
-	w, waits, err := h.MemoryRequest("a", "/p", &client.Note{Scope: "team:a", Text: "quokka"})
-	if err != nil || !waits || h.Approvals().HoldRequest(w) != nil {
-		t.Fatalf("waits: %v, %v", waits, err)
-	}
+	attempt, err := h.BeforeMemory(t.Context(), "a", "/p", &client.Note{Scope: "team:a", Text: "quokka"})
+	succeed(t, err)
+	id, err := attempt.Wait(t.Context())
+	succeed(t, err)
+	w, err := h.Approvals().WaitingCall(id)
+	succeed(t, err)
 
 	stored, err := os.ReadFile(h.Approvals().WaitingPath(w.ID))
 	if err != nil {
@@ -178,11 +181,13 @@ func TestAWaitingMemory(t *testing.T) {
 		if err := os.WriteFile(h.Approvals().WaitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), homefile.FileMode); err != nil {
 			t.Fatal(err)
 		}
-		if read, err := h.Approvals().WaitingCall(w.ID); err != nil || (h.Approvals().Check(read) == nil) != (edit[0] == "") {
-			t.Errorf("after the edit %q: %v, or Check is wrong", edit, err)
+		if _, err := h.Approvals().WaitingCall(w.ID); (err == nil) != (edit[0] == "") {
+			t.Errorf("after the edit %q: %v, want an error only after a change", edit, err)
 		}
 	}
 
+	w.KeptUntil = time.Now()
+	succeed(t, homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), w, false))
 	h.sweep()
 	if len(filesWith(t, h.Dir, "quokka")) > 0 {
 		t.Error("an expired request keeps its text")

@@ -83,13 +83,17 @@ func (g *Governor) newPendingCall(att *attempt) *pendingCall {
 	pending.Data.Meta.Record = input.form
 	if call.Event == EventGateway {
 		pending.Gist = g.gist(call.Tool, call.Input)
+		pending.Arguments = g.argumentDigests(call.Input, nil)
 	}
 	return pending
 }
 
 // pendingWithStep returns the pending call of an attempt, and completes its first step.
 func (g *Governor) pendingWithStep(att *attempt, first *outbox.StepData) *pendingCall {
+	first.Tool = att.call.Tool
 	first.Effects = att.ruled.Effects
+	first.Cleared = att.ruled.Cleared
+	first.Amounts = att.ruled.Amounts
 	first.Meta = g.metaOf(att, first.Meta.Description)
 
 	return &pendingCall{
@@ -140,13 +144,13 @@ func (g *Governor) metaOf(att *attempt, description string) wire.CallMeta {
 	return meta
 }
 
-// denied returns the step for a call that did not run. The region denies it by the same rule.
-func (p *pendingCall) denied() store.Step {
+// denied returns the data of the step for a call that did not run.
+func (p *pendingCall) denied() outbox.StepData {
 	data := p.Data
 	data.Approval = ""
 	data.Meta.Verdict = wire.VerdictDenied
 	data.Meta.Rule = p.Against
-	return data.Step()
+	return data
 }
 
 // suspended returns the data of a step that records the call, but only suspends the session. No rule denies that.
@@ -198,10 +202,10 @@ func (p *pendingCall) results(event string, logged *store.LogLine, output record
 	return p.stepsWith(result)
 }
 
-// stepsWith returns the steps of a call and its result. A call that has used an approval is in the ledger already, and
+// stepsWith returns the steps of a call and its result. A call that was submitted ahead is in the ledger already, and
 // its session ends after the result.
 func (p *pendingCall) stepsWith(result *outbox.StepData) []store.Step {
-	if p.usedApproval() {
+	if p.inLedger() {
 		return []store.Step{p.outcome(result), outbox.Closing(nil)}
 	}
 
@@ -232,7 +236,7 @@ func (p *pendingCall) millis() int64 {
 // Such a call may still run: the hook may only observe, another hook may change the input, or the CLI may not ask.
 // The region would refuse a transition to computing, as if the call had not run.
 func (p *pendingCall) forbidden() bool {
-	return p.Against != "" && p.Data.Approval == "" && !p.usedApproval()
+	return p.Against != "" && p.Data.Approval == "" && !p.inLedger()
 }
 
 // ending returns what is known about a call without a reported result.
@@ -252,7 +256,7 @@ func (p *pendingCall) ending(refused RefusalFinder) (result, reason string) {
 // unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends
 // the session.
 func (p *pendingCall) unresolved(result, reason string) store.Step {
-	if p.usedApproval() {
+	if p.inLedger() {
 		closing := outbox.ClosingData(nil)
 		closing.Meta.Result = result
 		return p.outcome(closing)

@@ -2,34 +2,102 @@ package govern
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 )
 
-// MemoryRequest is [approval.Manager.MemoryRequest] for a note that no rule denies. waits is true if a rule asks, and
-// nobody has approved the note yet.
-func (g *Governor) MemoryRequest(agent, folder string, note *client.Note) (_ *approval.Request, waits bool, _ error) {
-	ruled := g.judgeMemory(agent, folder, note)
+// MemoryAttempt is one try to store a note that no rule denies. The caller submits the note itself.
+type MemoryAttempt struct {
+	governor *Governor
+	att      *attempt
+}
+
+// BeforeMemory judges a note, and gives it its salt, its cleared conditions and its approval, if it has one. The error
+// says why the note may not be stored.
+func (g *Governor) BeforeMemory(ctx context.Context, agent, folder string, note *client.Note) (*MemoryAttempt, error) {
+	current, err := g.currentFor(ctx, agent)
+	if err != nil {
+		return nil, err
+	}
+	ruled := current.judgeMemory(agent, folder, note)
 	if ruled.Verdict == effect.Deny {
-		return nil, false, errors.New(ruled.reason())
+		return nil, errors.New(ruled.reason())
+	}
+	note.Cleared = ruled.Cleared
+
+	// A request is recorded like a call, but without the words of the memory.
+	call := &Call{Agent: agent, Session: "memories", Folder: folder, Tool: effect.MemoryTool, Event: "memory"}
+	att := &attempt{call: call, ruled: &ruled, began: time.Now()}
+	att.line = newLine(call, &ruled, att.began)
+	att.line.Project = settings.ProjectOf(folder)
+	att.line.Command = "store a memory in " + note.Scope
+	att.pending = current.newPendingCall(att)
+
+	if att.request, err = current.Approvals().MemoryRequest(agent, folder, note); err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(ruled.regionalRules(), asks) {
+		att.note = current.Approvals().Note(att.request)
+		current.inquire(ctx, att)
+	}
+	if att.known.State == outcome.RequestApproved {
+		note.Approval = att.request.Call
+	}
+	return &MemoryAttempt{governor: current, att: att}, nil
+}
+
+// MustWait reports whether the note must not be submitted now.
+func (m *MemoryAttempt) MustWait() bool {
+	if state := m.att.known.State; state != "" {
+		return state != outcome.RequestApproved
 	}
 
-	request, err := g.Approvals().MemoryRequest(agent, folder, note)
-	if err != nil {
-		return nil, false, err
+	// A team must be able to read the text. The region refuses the note, and keeps it as the request.
+	forTeam := slices.ContainsFunc(m.att.ruled.Asking, func(rule *effect.Rule) bool { return rule.ApproverTeam() != "" })
+	return m.att.ruled.Verdict == effect.Ask && !forTeam
+}
+
+// Wait makes the note wait for a person, and returns the id for `bizra approve`. The error says why it cannot wait, for
+// example because it was rejected.
+func (m *MemoryAttempt) Wait(ctx context.Context) (id string, err error) {
+	governor, att := m.governor, m.att
+	if err := governor.Approvals().SetMemoryWaits(ctx, att.request, true); err != nil {
+		return "", err
 	}
-	return request, ruled.Verdict == effect.Ask && !request.Approved(), nil
+
+	// The caller has submitted the note, which may have made the request.
+	if !m.MustWait() {
+		governor.inquire(ctx, att)
+	}
+
+	denial, err := governor.wait(att, "")
+	if err == nil && att.waits {
+		denial, err = governor.storeAndDeliver(ctx, att, denial)
+	}
+	if err == nil && denial.Approval == "" {
+		err = errors.New(denial.Reason)
+	}
+	return denial.Approval, err
+}
+
+// Done forgets the request of a note that is stored, or that the region has denied.
+func (m *MemoryAttempt) Done(ctx context.Context) error {
+	approvals := m.governor.Approvals()
+	return errors.Join(approvals.DropCopy(m.att.request), approvals.SetMemoryWaits(ctx, m.att.request, false))
 }
 
 // ProjectName returns a name for the project that a folder is in. A git worktree belongs to the project of its

@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/store"
 )
@@ -35,7 +34,10 @@ func (d *Decision) summary() string { return string(d.Verdict) + d.Approval }
 
 // isRepeat reports whether an attempt needs no record, because the last one about its call got the same answer.
 func isRepeat(tx *store.Tx, att *attempt, last store.Answer, decision Decision) bool {
-	if last.Said != decision.summary() || att.pending.usedApproval() || !att.call.mayRepeat() {
+	if last.Said != decision.summary() || att.pending.inLedger() || !att.call.mayRepeat() {
+		return false
+	}
+	if att.waits || len(att.refusedSessions) > 0 { // see [attempt.isOnlyPolling]
 		return false
 	}
 	if decision.Verdict == effect.Deny {
@@ -54,9 +56,9 @@ func (g *Governor) lockCall(ctx context.Context, call *Call) (*os.File, error) {
 	return homefile.Lock(ctx, g.Path("locks", name), homefile.LockPoll)
 }
 
-// runsApproved reports whether an earlier attempt of a call has used an approval, and has no result yet.
-func (g *Governor) runsApproved(att *attempt, request *approval.Request) (runs bool) {
-	record := g.approved.find(att.call, request.Call)
+// runsApproved reports whether an earlier attempt of a call has used an approval or a limit, and has no result yet.
+func (g *Governor) runsApproved(att *attempt) (runs bool) {
+	record := g.approved.find(att.call, att.request.Call+att.pending.Input)
 	if record == "" || att.call.ID == "" || !att.call.mayRepeat() {
 		return false
 	}
@@ -78,7 +80,7 @@ type approvedCalls struct {
 
 type approvedCall struct {
 	agent, session, id string
-	digest             string // see [approval.Manager.CallID]
+	digest             string // of the request and the input
 	record             string // id in the log
 }
 
@@ -93,7 +95,7 @@ func (a *approvedCalls) add(call *Call, pending *pendingCall) {
 		agent:   call.Agent,
 		session: call.Session,
 		id:      call.ID,
-		digest:  pending.Request.Call,
+		digest:  pending.Request.Call + pending.Input,
 		record:  pending.Record,
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
@@ -40,7 +41,8 @@ func (g *Governor) covers(standing *approval.StandingApproval, call *Call) bool 
 		return isOutside && slices.Contains(standing.Match.Where, e.Where)
 	})
 	approvedRule := effect.Rule{Name: standing.Rule, Decision: effect.Ask, Match: standing.Match}
-	if effect.Decide([]effect.Rule{approvedRule}, effect.Call{Effects: unplaced}).Verdict != effect.Allow {
+	elsewhere := effect.Call{Tool: call.Tool, Effects: unplaced}
+	if len(unplaced) > 0 && effect.Decide([]effect.Rule{approvedRule}, elsewhere).Verdict != effect.Allow {
 		return false
 	}
 
@@ -69,18 +71,30 @@ func coversPath(standing *approval.StandingApproval, path string, runsThere bool
 }
 
 // useStanding submits a call under its standing approval, if it has one, and reports whether the region accepted that.
-func (g *Governor) useStanding(ctx context.Context, att *attempt, request *approval.Request) bool {
+func (g *Governor) useStanding(ctx context.Context, att *attempt) bool {
+	// If the region knows of a second rule, it would refuse each attempt of the waiting call, with an entry.
+	if att.silence != nil || len(att.known.Rules) > 1 {
+		return false
+	}
 	standing, err := g.standingOf(att)
 	if err != nil || !g.Approvals().HasStanding(standing.ID, att.pending.Agent) || !g.covers(standing, att.call) {
 		return false
 	}
 
-	proof, accepted := g.Approvals().UseStanding(ctx, standing.ID, att.pending.Agent, att.pending.Data)
-	if accepted {
-		g.markApproved(att, standing.ID, *request, proof)
-		att.line.Standing = true
+	ctx, cancel := context.WithTimeout(ctx, approval.StandingTimeout)
+	defer cancel()
+
+	proof := g.submitAhead(ctx, att, standing.ID, outcome.ApprovalStanding)
+	if lacksApproval(&proof) && proof.Reason != "approval-differs" {
+		g.Approvals().ForgetStanding(standing.ID, att.pending.Agent)
 	}
-	return accepted
+	if !att.pending.inLedger() {
+		return false
+	}
+
+	att.line.Standing = true
+	g.endWait(ctx, att)
+	return true
 }
 
 // standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
@@ -13,7 +12,6 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
@@ -76,23 +74,15 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 				call.Agent = "bot"
 				return home.Before(t.Context(), call)
 			}
-			wantWaiting := func(when string) *approval.Request {
+			wantWaiting := func(when string) string {
 				decision := attempt()
-				request, err := home.Approvals().WaitingCall(decision.Approval)
-				if err != nil || decision.Rule != c.rule {
+				if decision.Approval == "" || decision.Rule != c.rule {
 					t.Fatalf("%s: %+v, want that the call waits because of %s", when, decision, c.rule)
 				}
-				request.Approver = "a name from the file"
-				return request
-			}
-			forge := func(request *approval.Request) {
-				succeed(t, home.Approvals().Approve(request, time.Now().Add(time.Hour), false))
+				return decision.Approval
 			}
 
-			forge(wantWaiting("at first"))
-			request := wantWaiting("after the file was edited")
-
-			approve(t, node, home, request, true)
+			deskOf(t, node).approve(home, wantWaiting("at first"))
 			if decision := attempt(); decision.Verdict != effect.Allow {
 				t.Fatalf("after a signature: %+v, want that the call runs", decision)
 			}
@@ -102,8 +92,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 				t.Errorf("the log names the approver %q, want %s", got, signer)
 			}
 
-			forge(request)
-			wantWaiting("after the file of the spent approval was put back")
+			wantWaiting("after the approval was used")
 		})
 	}
 }

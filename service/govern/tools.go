@@ -1,6 +1,8 @@
 package govern
 
 import (
+	"slices"
+
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/homefile"
@@ -43,4 +45,17 @@ func (c *Call) describeTool(meta *wire.CallMeta) {
 func (g *Governor) Tools() effect.Declarations {
 	judge, _ := g.liveJudge() // judging a call reports the error
 	return judge.tools
+}
+
+// ignoresFolder reports whether a call means the same in every folder, by the declaration of its tool.
+func (c *Call) ignoresFolder() bool {
+	if c.Declared == nil {
+		return false
+	}
+	for _, kind := range c.Declared.Arguments {
+		if kind == "path" || kind == "command" || kind == "code" {
+			return false
+		}
+	}
+	return slices.Contains([]string{"pays", "messages", "grants"}, c.Declared.Does)
 }

@@ -177,7 +177,7 @@ func (g *Governor) recordOverdue(ctx context.Context, now time.Time) {
 	for _, seen := range calls {
 		began, _ := time.Parse(store.TimeForm, seen.At) // an invalid time is long ago
 		age := now.Sub(began).Abs()
-		hasRecord := seen.Overdue || seen.usedApproval()
+		hasRecord := seen.Overdue || seen.inLedger()
 
 		switch {
 		case !hasRecord && age > overdueAfter:

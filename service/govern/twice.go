@@ -2,8 +2,11 @@ package govern
 
 import (
 	"context"
+	"fmt"
 	"maps"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -13,13 +16,12 @@ import (
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
 // Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each
 // judges it. If the second one allows it, the first one's pending call is its only record. An agent may find a way to
-// write the store, so only the region can show that the first integration has used an approval.
+// write the store, so only the region can show that the first integration has used an approval or a limit.
 
 // hasTool reports whether another integration's name of a tool is that of the call. A CLI and the proxy have their own
 // names for a server.
@@ -49,7 +51,7 @@ func (g *Governor) findFirstIntegration(tx *store.Tx, att *attempt) *pendingCall
 			return first
 		}
 	}
-	return nil
+	return g.findAtGateway(tx, att)
 }
 
 // isOpenTo reports whether a call with the same id can be this one, as a further integration sees it.
@@ -120,6 +122,14 @@ func join(tx *store.Tx, first *pendingCall, second *attempt, keys callKeys) {
 		tx.PutAnswer(keys.result, store.Answer{Record: first.Record})
 	}
 
+	// An SDK reports the result under its own id, and the gateway then finds nothing left to report.
+	if first.Data.Meta.Event == EventGateway && second.call.isOfSDK() {
+		tx.DeletePending(first.Key, first.Record)
+		first.Key = second.pending.Key
+		first.CLI = second.pending.CLI
+		first.Owner = second.pending.Owner
+	}
+
 	first.Input = second.pending.Input // the result comes with this form of the input
 	second.call.describeTool(&first.Data.Meta)
 	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.call.Event, Effects: second.ruled.Effects}
@@ -127,54 +137,145 @@ func join(tx *store.Tx, first *pendingCall, second *attempt, keys callKeys) {
 	second.keepAsEarlier(tx, first.Record)
 }
 
-// sharesApproval reports whether the region shows that the first integration has used an approval for this call, which
-// still runs.
-func (g *Governor) sharesApproval(ctx context.Context, att *attempt) bool {
+func (c *Call) isOfSDK() bool { return c.Event == "" }
+
+// findAtGateway returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
+// An SDK has its own ids and sessions, so the tool and the arguments must be equal, and the agent or the folder.
+func (g *Governor) findAtGateway(tx *store.Tx, att *attempt) *pendingCall {
+	if !att.call.isOfSDK() {
+		return nil
+	}
+	offered := decodePending(tx.PendingOffered(att.call.Tool))
+	if isRepeat := len(offered) > 0 && len(pendingLike(tx, att.call)) > 0; isRepeat {
+		return nil
+	}
+
+	for _, first := range slices.Backward(offered) {
+		sameProgram := first.Agent == att.pending.Agent || first.Data.Meta.Folder == att.pending.Data.Meta.Folder
+		if sameProgram && g.wasWrittenAs(att.call, first.Arguments) {
+			return first
+		}
+	}
+	return nil
+}
+
+// argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
+const argumentsMax = 64
+
+// argumentDigests returns a digest of each argument with its name, except for some. It returns nil for an input that is
+// no object, or has too many.
+func (g *Governor) argumentDigests(input pci.Value, except []string) []string {
+	const digits, exactMax = 32, 1 << 53
+
+	fields := input.Fields()
+	if input.Kind() != pci.ObjectKind || len(fields) > argumentsMax {
+		return nil
+	}
+
+	digests := []string{}
+	for _, field := range fields {
+		if slices.Contains(except, field.Name) {
+			continue
+		}
+
+		// A framework may turn the model's 900 into 900.0.
+		value := field.Value.Canonical()
+		if number, isNumber := field.Value.Float64(); isNumber && math.Abs(number) < exactMax {
+			value = fmt.Sprint(number)
+		}
+		digests = append(digests, g.Keyed("argument", strconv.Quote(field.Name)+value)[:digits])
+	}
+	return digests
+}
+
+// wasWrittenAs reports whether a call has all arguments that a model wrote, and adds only defaults.
+func (g *Governor) wasWrittenAs(call *Call, written []string) bool {
+	all := g.argumentDigests(call.Input, nil)
+	chosen := g.argumentDigests(call.Input, call.Defaults)
+	return all != nil && written != nil && containsAll(all, written) && containsAll(written, chosen)
+}
+
+func containsAll(set, members []string) bool {
+	return !slices.ContainsFunc(members, func(member string) bool { return !slices.Contains(set, member) })
+}
+
+// sharesDecision reports whether the region shows that the first integration has submitted this call ahead, with all
+// that the second one needs, and that the call still runs.
+func (g *Governor) sharesDecision(ctx context.Context, att *attempt) bool {
 	var first *pendingCall
 	err := g.Store.View(func(tx *store.Tx) { first = g.findFirstIntegration(tx, att) })
 	if err != nil || first == nil || first.Request == nil {
 		return false
 	}
 
-	id := g.approvalForBoth(first, att)
-	return id != "" && g.Approvals().IsInUse(ctx, id, first.Session, first.Data.Meta.Event, att.call.ID)
-}
-
-// approvalForBoth returns the id of the approval that the first integration must have used, if it is to cover this
-// attempt too. It returns "" if none would. The id is computed anew, so a forged pending call gains nothing.
-func (g *Governor) approvalForBoth(first *pendingCall, att *attempt) string {
-	call := att.call
-	request := *first.Request
-	request.Input = call.Input
-
-	// At the gateway, the person has approved the input as the model wrote it.
-	written, err := ParseInput(request.Text)
-	sameGist := err == nil && g.gist(request.Tool, written) == g.gist(call.Tool, call.Input)
-	if sameGist {
-		request.Input = written
+	// The name of the session proves what the store says about the first integration.
+	request, isSame := g.asFirstSawIt(first, att.call)
+	if !isSame || !strings.HasPrefix(first.Session, g.Outbox().SessionPrefix(g.purposeOf(first, request))) {
+		return false
+	}
+	if !first.wasCheckedFor(att.ruled) {
+		return false
 	}
 
-	// The approver has signed this id, so it proves the rest of the request.
-	if id := g.Approvals().CallID(&request); id == first.Data.Approval {
-		sameTool := sameGist || call.hasTool(request.Tool)
-		if !sameTool || !g.isAlsoFor(&request, att) {
-			return ""
+	approvalID := ""
+	if att.ruled.Verdict == effect.Ask {
+		approvalID = first.Data.Approval
+		if !g.approvesBoth(approvalID, request, att) {
+			return false
 		}
-		return id
+	}
+	if !g.Approvals().IsInUse(ctx, approvalID, first.Session) {
+		return false
+	}
+
+	att.shares = first.Record
+	return true
+}
+
+// asFirstSawIt returns the request that the first integration must have made, if its call is the second one's.
+func (g *Governor) asFirstSawIt(first *pendingCall, call *Call) (_ *approval.Request, isSame bool) {
+	request := *first.Request
+	request.Input = call.Input
+	sameID := first.Data.Meta.Call == call.ID
+	if first.Data.Meta.Event != EventGateway {
+		return &request, sameID && call.hasTool(request.Tool)
+	}
+
+	// The gateway had the input as the model wrote it.
+	written, err := ParseInput(request.Text)
+	if err != nil {
+		return nil, false
+	}
+	request.Input = written
+
+	sameCall := call.hasTool(request.Tool) && g.wasWrittenAs(call, g.argumentDigests(written, nil))
+	sameGist := g.gist(request.Tool, written) == g.gist(call.Tool, call.Input)
+	return &request, (sameID || call.isOfSDK()) && (sameCall || sameGist)
+}
+
+// wasCheckedFor reports whether a call was submitted ahead for all rules and amounts of another decision.
+func (p *pendingCall) wasCheckedFor(ruled *RuleDecision) bool {
+	return !slices.ContainsFunc(ruled.regionalRules(), func(rule *effect.Rule) bool {
+		return !slices.Contains(p.Checked, rule.Name) || p.Data.Amounts[rule.Above.Sum] != ruled.Amounts[rule.Above.Sum]
+	})
+}
+
+// approvesBoth reports whether an approval that the first integration has used for a request covers an attempt too.
+func (g *Governor) approvesBoth(approvalID string, request *approval.Request, att *attempt) bool {
+	g.Approvals().Identify(request)
+	if approvalID != "" && approvalID == request.Call {
+		return g.isAlsoFor(request, att)
 	}
 
 	standing, err := g.standingOf(att)
-	if err != nil || !g.covers(standing, call) {
-		return ""
-	}
-	return standing.ID
+	return err == nil && approvalID == standing.ID && g.covers(standing, att.call)
 }
 
 // isAlsoFor reports whether a call that a person approved at the first integration has all that a rule is against at
 // the second.
 func (g *Governor) isAlsoFor(approved *approval.Request, att *attempt) bool {
 	// A proxy does not know the folder, and a hook does not know the tool's definition.
-	if att.call.Event != EventMCP && approved.Folder != att.call.Folder {
+	if att.call.Event != EventMCP && !att.call.ignoresFolder() && approved.Folder != att.call.Folder {
 		return false
 	}
 	atHook := withDeclaration(g.Tools(), &Call{Tool: approved.Tool})
@@ -185,9 +286,8 @@ func (g *Governor) isAlsoFor(approved *approval.Request, att *attempt) bool {
 	further := slices.DeleteFunc(slices.Clone(att.ruled.Effects), func(e effect.Effect) bool {
 		return slices.Contains(approved.Effects, e)
 	})
-	allows := func(by *settings.Policy) bool {
-		return effect.Decide(by.Rules, effect.Call{Effects: further}).Verdict == effect.Allow
-	}
-	policy, _ := g.PolicyOrDefault()
-	return allows(policy) && (policy.Floor == nil || allows(policy.Floor))
+	return !slices.ContainsFunc(att.ruled.Asking, func(rule *effect.Rule) bool {
+		unseen := effect.Call{Tool: att.call.Tool, Effects: further}
+		return rule.Match.NamesEffects() && effect.Decide([]effect.Rule{*rule}, unseen).Verdict != effect.Allow
+	})
 }

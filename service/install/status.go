@@ -182,11 +182,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 		s.Oldest = &of.Unsent[0]
 	}
 
-	for _, w := range governor.Approvals().WaitingCalls() {
-		if !w.Approved() {
-			s.Waiting++
-		}
-	}
+	s.Waiting = governor.Approvals().CountWaiting(ctx)
 
 	if s.Process != 0 {
 		var cancel context.CancelFunc

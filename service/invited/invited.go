@@ -8,6 +8,8 @@ package invited
 import (
 	"bytes"
 	"context"
+	"crypto/hkdf"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"net/http"
@@ -40,6 +42,7 @@ type Agent struct {
 
 	ID       string // its agent_id, which the region has chosen
 	Key      *pci.PrivateKey
+	CallKey  []byte // a secret of all agents with this invitation, for the ids of their calls; it admits nobody
 	Region   string
 	Document *federation.Document // in force when it first joined
 
@@ -79,6 +82,7 @@ type admission struct {
 	Addresses []string `json:"addresses"`
 	Document  []byte   `json:"document"`
 	Voters    []byte   `json:"voters"`
+	CallKey   []byte   `json:"call_key"`
 }
 
 func redeem(ctx context.Context, line *invitation.Line, key *pci.PrivateKey) (admission, error) {
@@ -95,12 +99,18 @@ func redeem(ctx context.Context, line *invitation.Line, key *pci.PrivateKey) (ad
 	if err != nil {
 		return admission{}, err
 	}
+
+	callKey, err := hkdf.Key(sha256.New, line.Secret[:], nil, "bizra ids of calls", sha256.Size)
+	if err != nil {
+		return admission{}, err
+	}
 	return admission{
 		ID:        got.Name,
 		Region:    got.Region,
 		Addresses: line.Addresses,
 		Document:  got.Document.Canonical(),
 		Voters:    got.Voters,
+		CallKey:   callKey,
 	}, nil
 }
 
@@ -126,6 +136,7 @@ func connect(
 	}
 
 	agent := &Agent{ID: admitted.ID, Key: key, Region: admitted.Region, Document: document, conn: conn}
+	agent.CallKey = admitted.CallKey
 	agent.link = newLeasedLink(conn, conn.Lease(key, line))
 	agent.Client, err = client.New(client.Config{
 		URLs:       []string{agent.URL()},

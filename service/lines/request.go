@@ -136,6 +136,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.call.Input, err = govern.ParseInput(value)
 	case "context":
 		r.call.Context, err = govern.ParseInput(value)
+	case "defaults":
+		err = json.Unmarshal(value, &r.call.Defaults)
 	case "rejected":
 		err = json.Unmarshal(value, &r.call.Rejected)
 	case "labels":

@@ -53,7 +53,6 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 		r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator))
 		noError(t, err)
 		noError(t, r.Err())
-		noError(t, g.Approvals().Approve(w, until, true))
 	}
 }
 

@@ -91,14 +91,16 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 	})
 }
 
-// store sends no text that waits for a person, so that it stays on this machine if they refuse.
+// store sends no text that waits for this machine's user, so that it stays here if they refuse.
 func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, note client.Note) (*Stored, error) {
-	governor := s.governor
-	request, waits, err := governor.MemoryRequest(s.agent, s.folder, &note)
+	if err := checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
+		return nil, err
+	}
+	attempt, err := s.governor.BeforeMemory(ctx, s.agent, s.folder, &note)
 	if err != nil {
 		return nil, err
 	}
-	if waits {
+	if attempt.MustWait() {
 		found, err := c.Recall(ctx, wire.MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}}, me.Key)
 		if err != nil {
 			return nil, err
@@ -107,25 +109,42 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
 			known := client.Remembered{ID: found[at].ID, Known: true}
-			return &Stored{Remembered: known}, governor.Approvals().DropRequest(request)
+			return &Stored{Remembered: known}, attempt.Done(ctx)
 		}
-		return &Stored{Waiting: request.ID}, governor.Approvals().HoldRequest(request)
+		id, err := attempt.Wait(ctx)
+		return &Stored{Waiting: id}, err
 	}
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{Remembered: *r}, governor.Approvals().DropRequest(request)
+		return &Stored{Remembered: *r}, attempt.Done(ctx)
 	}
 
-	_, asks := errors.AsType[*client.ApprovalError](err)
-	if asks && !request.Approved() { // the rules have just changed
-		return &Stored{Waiting: request.ID}, governor.Approvals().HoldRequest(request)
+	if _, asks := errors.AsType[*client.ApprovalError](err); asks {
+		id, err := attempt.Wait(ctx)
+		return &Stored{Waiting: id}, err
 	}
-	if _, refused := errors.AsType[*pci.Reject](err); refused || asks {
-		err = fmt.Errorf("the region denied the memory: %w", err)
-		err = errors.Join(err, governor.Approvals().DropRequest(request))
+	if _, refused := errors.AsType[*pci.Reject](err); refused {
+		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.Done(ctx))
 	}
 	return nil, err
+}
+
+// checkMember returns an error if a scope is a team's, and the agent is not in that team. The region would refuse the
+// memory too, but only after a person has approved it.
+func checkMember(ctx context.Context, region *client.Client, agentID, scope string) error {
+	team, isTeam := strings.CutPrefix(scope, form.TeamPrefix)
+	if !isTeam {
+		return nil
+	}
+
+	agent, err := region.Agent(ctx, agentID)
+	if err != nil || slices.Contains(agent.Teams, team) {
+		return err
+	}
+	return fmt.Errorf("only members of the team %s can store its memories: "+
+		"an operator of the region can run `bizra agent teams %s %s`",
+		team, agentID, strings.Join(append(agent.Teams, team), " "))
 }
 
 // complete returns a note with its scope and its ids as the region needs them.

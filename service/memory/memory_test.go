@@ -11,8 +11,8 @@ import (
 
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
@@ -168,45 +168,62 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	check.E2E(t)
 
 	n, g := start(t)
-	s := New(g, "a", "/p")
-	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
-	until := time.Now().Add(time.Hour)
-	request := func() *approval.Request {
-		w, err := g.Approvals().WaitingCall(remember(t, s, note).Waiting)
-		if err != nil || g.Approvals().Check(w) != nil || len(g.Approvals().WaitingCalls()) != 1 {
-			t.Fatalf("the waiting memory: %v, %d wait", err, len(g.Approvals().WaitingCalls()))
+	region := g.Connect(client.Config{})
+	defer region.Close()
+	operator := client.Operator(n.Operator)
+	accepted := func(receipt *client.Receipt, err error) {
+		t.Helper()
+		if err != nil || !receipt.Accepted() {
+			t.Fatalf("the operator gets %+v, %v", receipt, err)
 		}
-		return w
-	}
-	if err := g.Approvals().Refuse(t.Context(), request()); err != nil || holds(g.Dir, "quokka") || holds(n.Home(), "quokka") {
-		t.Errorf("after a refusal (%v), a file has the text", err)
-	}
-	if err := g.Approvals().Approve(request(), until, true); err != nil { // as an agent could edit the file
-		t.Fatal(err)
-	}
-	if r, err := s.Remember(t.Context(), note); err == nil {
-		t.Fatalf("with a forged approval: %+v", r)
 	}
 
-	recalls(t, s)
-	w, c := request(), g.Connect(client.Config{})
-	defer c.Close()
-
-	if r, err := c.Approve(t.Context(), w.Grant(until, true), client.Operator(n.Operator)); err != nil || r.Err() != nil || g.Approvals().Approve(w, until, true) != nil {
-		t.Fatalf("approve: %+v, %v", r, err)
-	}
-	if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.Waiting == "" {
-		t.Errorf("the approval stored the text in another scope: %+v", other)
+	s, colleague := New(g, "a", "/p"), New(g, "b", "/q")
+	note := Note{Text: "the quokka deploys", Scope: "team:shop", Until: time.Now().Add(time.Hour)}
+	for _, store := range []*Store{s, colleague} {
+		if _, err := store.Remember(t.Context(), note); err == nil || !strings.Contains(err.Error(), "bizra agent teams") {
+			t.Fatalf("outside of the team: %v, want how to get into it", err)
+		}
+		accepted(operate.SetTeams(g.AgentID(store.agent), []string{"other", "shop"}).Submit(t.Context(), region, operator))
 	}
 
-	note.Until = note.Until.Add(time.Minute)
-	stored := remember(t, s, note)
-	recalls(t, New(g, "b", "/q"), note.Text)
-	if again := remember(t, s, note); !again.Known {
-		t.Errorf("the same text again: %+v", again)
+	request := func(note Note) *wire.Request {
+		id := remember(t, s, note).Waiting
+		_, flushErr := g.Flush(t.Context())
+		found, err := region.Inbox(t.Context(), client.Inbox{Call: id})
+		if err != nil || id == "" || len(found) != 1 {
+			t.Fatalf("the inbox has %+v under %q (%v, %v), want the memory", found, id, err, flushErr)
+		}
+		return &found[0]
 	}
-	if err := s.Forget(t.Context(), stored.ID); err != nil || holds(g.Dir, "quokka") {
-		t.Errorf("after forget (%v), the home has the text", err)
+
+	wrong := Note{Text: "the wombat deploys", Scope: note.Scope}
+	accepted(region.Reject(t.Context(), request(wrong), "not true", operator))
+	for range 2 {
+		if _, err := s.Remember(t.Context(), wrong); err == nil || !strings.Contains(err.Error(), "not true") {
+			t.Errorf("after a rejection: %v, want its reason", err)
+		}
+	}
+	if holds(g.Dir, "wombat") || holds(n.Home(), "wombat") {
+		t.Error("after a rejection, a file has the text")
+	}
+
+	for range 2 { // a forgotten memory can be stored again
+		recalls(t, s)
+		accepted(region.Approve(t.Context(), client.GrantFor(request(note), note.Until), operator))
+		if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.Waiting == "" {
+			t.Errorf("the approval stored the text in another scope: %+v", other)
+		}
+
+		note.Until = note.Until.Add(time.Minute)
+		stored := remember(t, s, note)
+		recalls(t, colleague, note.Text)
+		if again := remember(t, s, note); !again.Known {
+			t.Errorf("the same text again: %+v", again)
+		}
+		if err := s.Forget(t.Context(), stored.ID); err != nil || holds(g.Dir, "quokka") {
+			t.Errorf("after forget (%v), the home has the text", err)
+		}
 	}
 }
 

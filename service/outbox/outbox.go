@@ -109,6 +109,12 @@ func (o *Outbox) EndTurn(tx *store.Tx, turn *store.Turn, agentID string) error {
 	return o.Add(tx, turn, &store.Item{Kind: store.ItemStop, Agent: agentID, Steps: []store.Step{Closing(turn)}})
 }
 
+// CloseSession adds an item that ends a session of [Outbox.SubmitStep]. The error may match [ErrFull].
+func (o *Outbox) CloseSession(tx *store.Tx, turn *store.Turn, agentID, session string) error {
+	steps := []store.Step{Closing(nil)}
+	return o.Add(tx, turn, &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Steps: steps})
+}
+
 // Len returns the number of items that wait.
 func (o *Outbox) Len() (items int, err error) {
 	err = o.store.View(func(tx *store.Tx) { items = tx.CountItems() })

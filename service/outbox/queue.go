@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
@@ -27,7 +27,8 @@ type sessionQueue struct {
 	chainState
 	chain client.Chain[stepID]
 	items []*work
-	terms string // see [admission.Terms]; from before the envelopes were sent
+	who   *effect.Who // the agent as rules see it; nil if that is not known
+	terms string      // see [admission.Terms]; from before the envelopes were sent
 }
 
 // chainState is what the store keeps of a queue.
@@ -113,6 +114,9 @@ func (queue *sessionQueue) deleteFinished(tx *store.Tx) (deleted int) {
 		}
 		if item.Record != "" {
 			tx.Log(&store.LogLine{ID: item.Record, Proofs: item.Proofs})
+		}
+		if item.Request != "" {
+			noteDelivery(tx, item.Item)
 		}
 		tx.DeleteItem(item.Seq)
 		delete(queue.Begun, item.Seq)
@@ -237,6 +241,7 @@ func (sub *submitter) sign(queue *sessionQueue) {
 		return
 	}
 	queue.Signer = signerOf(key)
+	queue.who = sub.Who(queue.agent)
 
 	switch {
 	case queue.Retreat == retreatDue:
@@ -283,7 +288,7 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
 	}
 	for n := len(item.Proofs); n < len(item.Steps); n++ {
-		denied := denies(sub.policy, item.Steps[n])
+		denied := signer.denies(item.Steps[n])
 		if err := signer.addStep(n, item.Steps[n], denied); err != nil || denied { // a refused call has no result
 			return err
 		}
@@ -311,6 +316,10 @@ func (s *itemSigner) addStep(index int, step store.Step, denied bool) error {
 	}
 
 	if to := detour(s.queue.chain.Ahead().State, step.To); to != "" {
+		// An allowlist of tools refuses this step too. The item then gets a stand-in.
+		if s.denies(moveSession(to)) {
+			return errors.New("its call is in another ledger, and the rules allow no step without a tool")
+		}
 		if err := s.addEnvelope(stepBefore, action.SessionTransition, moveSession(to), false); err != nil {
 			return err
 		}
@@ -366,16 +375,26 @@ func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*c
 	return proof, nil
 }
 
-// denies predicts whether a region with a policy denies a step by its rules. The hook may have judged the call by
-// an older policy.
-func denies(p *settings.Policy, s store.Step) bool {
-	var call struct {
-		Effects  []effect.Effect `json:"effects"`
-		Approval string          `json:"approval"`
+// denies predicts whether the region refuses a step by its rules. The call may have been judged by older ones.
+func (s *itemSigner) denies(step store.Step) bool {
+	var data struct {
+		Tool, Approval string
+		Effects        []effect.Effect
+		Cleared        []string
+		Request        json.RawMessage
+		Meta           struct{ Verdict string }
 	}
-	if s.To != StateComputing || json.Unmarshal(s.Data, &call) != nil {
+	if step.To != StateComputing || json.Unmarshal(step.Data, &data) != nil {
 		return false
 	}
-	verdict := effect.Decide(p.Rules, effect.Call{Effects: call.Effects}).Verdict
-	return verdict == effect.Deny || (verdict == effect.Ask && call.Approval == "")
+
+	verdict := effect.Decide(s.policy.Rules, effect.Call{
+		Who:     s.queue.who,
+		Tool:    data.Tool,
+		Effects: data.Effects,
+		Clears:  func(rule *effect.Rule) bool { return slices.Contains(data.Cleared, rule.When.ID) },
+		Fits:    func(*effect.Rule) bool { return data.Meta.Verdict != wire.VerdictDenied },
+	}).Verdict
+	lacksApproval := verdict == effect.Ask && data.Approval == ""
+	return verdict == effect.Deny || lacksApproval || data.Request != nil
 }

@@ -131,13 +131,15 @@ func (o *Outbox) wakeService() { homefile.Wake(o.settings.Path(fileWakeup)) }
 
 // SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
 // left; `bizra status --verbose` shows them.
-func (o *Outbox) SubmitNow(ctx context.Context) error {
+func (o *Outbox) SubmitNow(ctx context.Context) error { return o.submitWithin(ctx, o.SubmitTimeout) }
+
+func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	if o.Served.Load() {
 		periodic.Wake(o.wake)
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, o.SubmitTimeout)
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
 	err := o.drain(ctx, 0, false, func(sub *submitter) error {

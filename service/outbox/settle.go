@@ -131,7 +131,7 @@ func (sub *submitter) settleDecided(
 	queue.noteProof(item, step, settled.Receipt)
 
 	// The region counts what was spent only in steps that it accepts.
-	expected := settled.Receipt.Ruling != nil || queue.mayNotClaim()
+	expected := settled.Receipt.Ruling != nil || item.Request != "" || queue.mayNotClaim()
 	if refusal != nil && !item.unstored && (!expected || uncounted(item.Item) != budget.Amount{}) {
 		sub.replace(queue, item, refusal)
 		return
@@ -208,8 +208,7 @@ func (queue *sessionQueue) noteProof(item *work, step int, receipt *client.Recei
 func (queue *sessionQueue) proofOf(to string, r *client.Receipt) store.Proof {
 	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.name(), Reason: r.Reason}
 	if r.Ruling != nil {
-		p.Approval = r.Ruling.Approval
-		p.Approver = r.Ruling.Approver
+		p.Ruling = *r.Ruling
 	}
 	if !r.Accepted() {
 		p.Message = format.Clip(r.Message, store.ErrorMax)

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 
@@ -31,18 +32,22 @@ const (
 
 // StepData is payload.data of a transition.
 type StepData struct {
-	To            string          `json:"to"`
-	Operation     string          `json:"operation"`
-	OperationType string          `json:"operation_type"`
-	Intent        string          `json:"intent"`
-	Task          string          `json:"task,omitempty"`
-	Reason        string          `json:"reason,omitempty"`
-	Input         any             `json:"input"`
-	Effects       []effect.Effect `json:"effects,omitzero"` // nil if the step is not a tool call
-	Approval      string          `json:"approval,omitempty"`
-	Meta          wire.CallMeta   `json:"meta"`
-	Observation   *float64        `json:"observation,omitempty"`
-	Spent         *budget.Amount  `json:"spent,omitempty"` // by a model call
+	To            string           `json:"to"`
+	Operation     string           `json:"operation"`
+	OperationType string           `json:"operation_type"`
+	Intent        string           `json:"intent"`
+	Task          string           `json:"task,omitempty"`
+	Reason        string           `json:"reason,omitempty"`
+	Input         any              `json:"input"`
+	Effects       []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
+	Tool          string           `json:"tool,omitempty"`
+	Cleared       []string         `json:"cleared,omitempty"` // ids of the conditions that were false
+	Amounts       map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+	Request       json.RawMessage  `json:"request,omitempty"` // digest of a call that waits for a person
+	Approval      string           `json:"approval,omitempty"`
+	Meta          wire.CallMeta    `json:"meta"`
+	Observation   *float64         `json:"observation,omitempty"`
+	Spent         *budget.Amount   `json:"spent,omitempty"` // by a model call
 }
 
 // Step encodes the data for the outbox.

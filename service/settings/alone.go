@@ -21,6 +21,7 @@ import (
 // Alone is the only agent of a home without a user.
 type Alone struct {
 	AgentID string
+	CallKey []byte // shared by its replicas; see [Settings.CallSalt]
 	Key     *pci.PrivateKey
 	URL     string       // of its region
 	Client  *http.Client // reaches that URL
@@ -53,6 +54,7 @@ func OpenAlone(dir string, agent Alone) (*Home, error) {
 		return nil, fmt.Errorf("%s has the records of another region: choose an empty folder", dir)
 	}
 	home.shared.region = agent.Client
+	home.shared.callKey = agent.CallKey
 	home.shared.invited = &origin{Region: agent.Region, Document: agent.Document.Canonical()}
 	return home, nil
 }

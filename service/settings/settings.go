@@ -48,6 +48,7 @@ type shared struct {
 
 	region  *http.Client // of a container; see [OpenAlone]
 	invited *origin      // of a container
+	callKey []byte       // of a container
 	keysMu  sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
 }
 
@@ -143,6 +144,15 @@ func (s *Settings) ID() string { return s.Keyed("home", "")[:8] }
 // Keyed returns a digest that only this home can compute. Equal texts have equal digests.
 func (s *Settings) Keyed(domain, text string) string {
 	return hex.EncodeToString(mac(s.secret, []byte("bizra-hook-"+domain+":"+text)))
+}
+
+// CallSalt returns a keyed digest of a call. The replicas of a container get the same one, and nobody else can guess it.
+func (s *Settings) CallSalt(call []byte) [32]byte {
+	key := s.secret
+	if len(s.shared.callKey) > 0 {
+		key = s.shared.callKey
+	}
+	return [32]byte(mac(key, append([]byte("bizra-call:"), call...)))
 }
 
 // settleTime is the coarsest resolution of file times. A file that is younger could change again without getting

@@ -6,12 +6,14 @@ type Pending struct {
 	Session string // of the CLI
 	Key     string // by which a result finds its call; several calls may have one key
 	Call    []byte // what package govern needs to record it, as JSON
+	Offered string // the tool by which an integration without the key finds the call, or ""; it is not read back
 }
 
 // PutPending adds a pending call, or replaces the one with the same key and record.
 func (tx *Tx) PutPending(p Pending) {
-	tx.exec("INSERT INTO pending VALUES (?1, ?2, ?3, ?4) ON CONFLICT DO UPDATE SET call = ?4",
-		p.Record, p.Session, p.Key, string(p.Call))
+	tx.exec(`INSERT INTO pending VALUES (?1, ?2, ?3, ?4, nullif(?5, ''))
+		ON CONFLICT DO UPDATE SET call = ?4, offered = excluded.offered`,
+		p.Record, p.Session, p.Key, string(p.Call), p.Offered)
 }
 
 // DeletePending deletes a pending call, if it exists.
@@ -21,6 +23,9 @@ func (tx *Tx) DeletePending(key, record string) {
 
 // PendingWithKey returns the pending calls with a key, oldest first.
 func (tx *Tx) PendingWithKey(key string) []Pending { return tx.pending("WHERE key = ?", key) }
+
+// PendingOffered returns the pending calls with a [Pending.Offered], oldest first.
+func (tx *Tx) PendingOffered(tool string) []Pending { return tx.pending("WHERE offered = ?", tool) }
 
 // PendingIn returns the pending calls of a CLI session, oldest first.
 func (tx *Tx) PendingIn(session string) []Pending { return tx.pending("WHERE session = ?", session) }

@@ -24,7 +24,8 @@ import (
 const schema = `
 CREATE TABLE log (position INTEGER PRIMARY KEY, line TEXT NOT NULL); -- position counts the bytes of all lines so far
 CREATE TABLE pending (record TEXT NOT NULL, session TEXT NOT NULL, key TEXT NOT NULL, call TEXT NOT NULL,
-	UNIQUE (key, record));
+	offered TEXT, UNIQUE (key, record));
+CREATE INDEX pending_offered ON pending (offered) WHERE offered NOTNULL;
 CREATE TABLE answers (key TEXT NOT NULL UNIQUE, record TEXT NOT NULL, said TEXT NOT NULL);
 CREATE TABLE earlier (session TEXT NOT NULL, record TEXT NOT NULL, key TEXT NOT NULL, tool TEXT NOT NULL,
 	millis INTEGER NOT NULL, args TEXT NOT NULL, result TEXT NOT NULL, UNIQUE (record, session));

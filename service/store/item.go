@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
 )
 
 // Kinds of items.
@@ -14,7 +15,6 @@ const (
 	ItemDenied   = "denied"   // a call that a rule denied, or that needs an approval
 	ItemWithheld = "withheld" // a call that did not run because the hook failed
 	ItemStop     = "stop"     // end of a turn
-	ItemApproved = "approved" // a call with a signed approval, before it runs
 )
 
 // ItemVersion is the version of the form of items.
@@ -29,7 +29,8 @@ type Item struct {
 	Agent   string `json:"agent"`   // agent_id of the signer
 	Session string `json:"session"` // session in the ledger
 	Tool    string `json:"tool,omitempty"`
-	Record  string `json:"record,omitempty"` // id in the log
+	Record  string `json:"record,omitempty"`  // id in the log
+	Request string `json:"request,omitempty"` // id of the call, if its step asks for an approval
 	Steps   []Step `json:"steps,omitempty"`
 
 	Spent  budget.Amount `json:"spent,omitzero"` // sum of data.spent of the steps
@@ -60,9 +61,8 @@ type Proof struct {
 	Skipped string `json:"skipped,omitempty"` // why it was not sent
 
 	// These are from the receipt, and are never stored.
-	Reason   string `json:"-"` // of a refusal
-	Approval string `json:"-"` // kind of approval that the region found
-	Approver string `json:"-"`
+	Reason string               `json:"-"` // of a refusal
+	Ruling outcome.RuleDecision `json:"-"`
 }
 
 // Turn is the work of an agent between two prompts. Each turn has its own session in the ledger.

@@ -54,7 +54,7 @@ type LogLine struct {
 	Trials       []string            `json:"trials,omitempty"` // rules on trial that would have applied
 	Part         string              `json:"part,omitempty"`   // part of the call that the rule matched
 	Message      string              `json:"message,omitempty"`
-	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
+	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
 	Micros       int64               `json:"took_us,omitempty"` // time of the decision
 

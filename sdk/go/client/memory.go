@@ -31,7 +31,8 @@ type Note struct {
 	// Salt is that of the text's digest. An approval is bound to it, so repeat a note with the salt of [ApprovalError].
 	// Zero means a random one.
 	Salt     [detached.SaltBytes]byte
-	Approval string // [Grant.Call] of a person's approval, if a rule requires one
+	Approval string   // [Grant.Call] of a person's approval, if a rule requires one
+	Cleared  []string // ids of the conditions of rules that are false for this note
 }
 
 // Remembered is the result of [Client.Remember].
@@ -123,6 +124,9 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 	}
 	if note.Approval != "" {
 		data["approval"] = note.Approval
+	}
+	if len(note.Cleared) > 0 {
+		data["cleared"] = note.Cleared
 	}
 	if len(note.Sources) > 0 {
 		data["sources"] = note.Sources

@@ -132,6 +132,10 @@ class Call:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
         declared = {name: value for name, value in vars(self.declaration).items() if value}
         more = {"input": plain(self.arguments), "folder": self.folder or os.getcwd()}
+        # The gateway has seen the call as the model wrote it, perhaps without these.
+        defaults = self.function.defaults if self.function else {}
+        if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:
+            more["defaults"] = unchanged
         if rejected:
             more["rejected"] = True
         return request | more | ({"declared": plain(declared)} if declared else {})

@@ -1,0 +1,167 @@
+package approval
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
+)
+
+// ReadableMax is the most bytes of a call that a person can be expected to read.
+const ReadableMax = detached.TextBytesMax
+
+// Manager has the requests and approvals of a home, under one value of its settings. It is safe for concurrent use.
+type Manager struct {
+	settings *settings.Settings
+	store    *store.Store
+	outbox   *outbox.Outbox
+}
+
+// NewManager returns the manager of a home. It keeps nothing in memory.
+func NewManager(inForce *settings.Settings, log *store.Store, sender *outbox.Outbox) *Manager {
+	return &Manager{settings: inForce, store: log, outbox: sender}
+}
+
+// Request is a call that needs a person's approval before it runs.
+type Request struct {
+	ID   string `json:"id"`   // the beginning of Call, for people
+	Call string `json:"call"` // the id that the approver signs; see [Manager.Identify]
+
+	// Call covers these.
+	AgentID     string          `json:"agent_id"`
+	Project     string          `json:"project"`
+	Folder      string          `json:"folder"`
+	Tool        string          `json:"tool"`
+	ToolVersion string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
+	Input       pci.Value       `json:"-"`
+	Text        json.RawMessage `json:"input"`             // Input as it is stored
+	Context     json.RawMessage `json:"context,omitempty"` // facts from the application
+	Effects     []effect.Effect `json:"effects"`
+	Disclosed   bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
+
+	At        string    `json:"at"`         // time of the first attempt
+	KeptUntil time.Time `json:"kept_until"` // then a laptop deletes its copy
+	Rule      string    `json:"rule"`
+	Message   string    `json:"message"` // of the rule
+
+	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
+	RealProject string `json:"real_project,omitempty"`
+
+	shown  detached.Text // what an approver on another machine reads
+	digest detached.Digest
+}
+
+// Command returns the call in one line, without secrets.
+func (req *Request) Command() string {
+	return calltext.Command(req.Tool, req.Folder, calltext.Arguments(req.Input))
+}
+
+// Masked returns the call without its secrets. Use it for output that an agent may read.
+func (req *Request) Masked() *Request {
+	masked := *req
+	masked.Input = pci.Value{}
+	masked.Text = calltext.MaskedInput(calltext.Arguments(req.Input))
+	masked.Context = calltext.MaskedInFull(req.Context)
+	return &masked
+}
+
+// Arguments returns the whole input as named values, even if it is not an object.
+func (req *Request) Arguments() []pci.Field {
+	if req.Input.Kind() != pci.ObjectKind {
+		return []pci.Field{{Name: "input", Value: req.Input}}
+	}
+	return req.Input.Fields()
+}
+
+// signedArguments returns the arguments that an approval is for, as JSON. It leaves out the description of a shell
+// command, because agents word it differently each time.
+func (req *Request) signedArguments() json.RawMessage {
+	// JSON has the fields of a map in sorted order.
+	fields := map[string]pci.Value{}
+	for _, field := range req.Arguments() {
+		fields[field.Name] = field.Value
+	}
+
+	// For other tools, a description is an argument like any other.
+	shells := []string{"bash", "powershell", "shell", "run_shell_command"}
+	if slices.Contains(shells, strings.ToLower(req.Tool)) {
+		delete(fields, "description")
+	}
+	return homefile.Marshal(fields)
+}
+
+// Fingerprint returns a keyed digest of the unmasked call. It ignores the name of a laptop, which may change while the
+// call waits, and the id of a container, which differs among replicas.
+func (m *Manager) Fingerprint(req *Request) [32]byte {
+	_, agent, _ := strings.Cut(req.AgentID, ".")
+	if m.settings.IsAlone() {
+		agent = ""
+	}
+
+	return m.settings.CallSalt(homefile.Marshal([]any{
+		agent, req.Project, req.Folder, req.Tool, req.ToolVersion,
+		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed,
+	}))
+}
+
+// Identify sets the ids of a request. They are "" if the call is longer than [ReadableMax].
+//
+// The id is the digest of the masked call, so approvers sign what they read. Its salt is the fingerprint, so a call
+// that differs only in a masked value has another id.
+func (m *Manager) Identify(req *Request) {
+	req.ID = ""
+	req.Call = ""
+	if len(req.Input.Canonical()) > ReadableMax {
+		return
+	}
+
+	shown := wire.RequestText{
+		Tool:    req.Tool,
+		Folder:  secret.Mask(req.Folder),
+		Context: calltext.MaskedInFull(req.Context),
+		Args:    calltext.MaskedInFull(req.signedArguments()),
+	}
+	req.shown = detached.Text{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
+
+	digest, err := req.shown.Digest()
+	if err != nil {
+		return
+	}
+	if call := m.memoryCall(req); call != "" {
+		pci.DecodeHex(digest.SHA256[:], call)
+	}
+
+	req.digest = digest
+	req.Call = hex.EncodeToString(digest.SHA256[:])
+	req.ID = wire.ShortID(req.Call)
+}
+
+// Step returns the step that puts an identified request into the region's inbox. data is that of the call's first step.
+func (req *Request) Step(data outbox.StepData) store.Step {
+	data.Request = req.digest.AppendCanonical(nil)
+	data.Meta.Awaits = req.Call
+
+	step := data.Step()
+	if req.Disclosed {
+		step.Texts = []detached.Text{req.shown}
+	}
+	return step
+}
+
+// Grant returns an approval for an approver to sign. Some rules need that of [client.GrantFor].
+func (req *Request) Grant(until time.Time, once bool) client.Grant {
+	return client.Grant{AgentID: req.AgentID, Call: req.Call, Effects: req.Effects, Until: until, Once: once}
+}

@@ -1,0 +1,30 @@
+package store
+
+import (
+	"encoding/json"
+	"time"
+)
+
+// RequestNote says what a home has done about a call that asks for an approval. It keeps repeats of the call from
+// asking again. Whether the call is approved, only the region knows.
+type RequestNote struct {
+	Record    string    `json:"record,omitempty"` // id in the log of the last attempt that asked
+	At        time.Time `json:"at,omitzero"`      // when it asked
+	Queued    bool      `json:"queued,omitempty"` // its item is in the outbox
+	Refusal   string    `json:"refusal,omitempty"`   // why the region did not take it as a request
+	Withdrawn bool      `json:"withdrawn,omitempty"` // by the application, which the region does not know yet
+}
+
+// RequestNote returns the note about the call with an id. Notes are forgotten as answers are, and are then empty.
+func (tx *Tx) RequestNote(call string) (note RequestNote) {
+	_ = json.Unmarshal([]byte(tx.Answer("request "+call).Said), &note) // without a note, the call asks again
+
+	// Somebody may have deleted the item.
+	note.Queued = note.Queued && tx.first("SELECT 1 FROM outbox") != nil
+	return note
+}
+
+// PutRequestNote replaces the note about the call with an id.
+func (tx *Tx) PutRequestNote(call string, note RequestNote) {
+	tx.PutAnswer("request "+call, Answer{Said: asJSON(note)})
+}
