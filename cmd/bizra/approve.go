@@ -7,12 +7,15 @@ import (
 	"io"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/govern"
@@ -26,40 +29,32 @@ const (
 	reachTimeout  = 5 * time.Second
 )
 
-// list prints the calls that wait, or the standing approvals.
-func (opts *approveOptions) list(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
-	if opts.deny || opts.end || opts.validFor > 0 {
-		return usagef("the ID is missing: `bizra approve` lists the calls that wait")
-	}
-	if opts.always {
-		return listStandingApprovals(cmd, gov)
-	}
-
-	all := gov.Approvals().WaitingCalls()
-	if len(all) == 0 {
-		return showf(cmd, all, "no call waits for an approval\n")
+// listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
+func listWaiting(cmd *cobra.Command, desks approver.Desks) error {
+	calls, err := desks.Waiting(cmd.Context())
+	switch {
+	case err != nil && len(calls) == 0:
+		return err
+	case err != nil:
+		note(cmd, "More calls may wait, because a region does not answer: %v", err)
+	case len(calls) == 0:
+		return showf(cmd, calls, "no call waits for an approval\n")
 	}
 
-	masked := make([]*approval.Request, len(all))
-	for i, w := range all {
-		masked[i] = w.Masked()
-	}
-
-	return show(cmd, masked, func(w io.Writer) {
+	return show(cmd, calls, func(w io.Writer) {
 		t := table{main: 3, optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
 		t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
-		for _, request := range all {
-			// All agents here have the same prefix, the machine's name.
-			agent := request.AgentID[strings.Index(request.AgentID, ".")+1:]
-			t.add(request.ID, agent, shortFolder(request.Folder), request.Command(), request.Rule, ageOf(request),
-				stateOf(gov, request))
+		for i := range calls {
+			call := &calls[i]
+			t.add(call.ID, call.Agent(), cmp.Or(shortFolder(call.Folder), "-"), call.Summary,
+				cmp.Or(strings.Join(call.Rules, ","), "-"), ageOf(call), stateOf(call))
 		}
 		t.fit(terminalWidth(cmd.OutOrStdout()))
 		fmt.Fprint(w, t.text())
 	})
 }
 
-func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
+func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
 	all, err := gov.Approvals().StandingApprovals(cmd.Context())
 	if err != nil {
 		return err
@@ -80,30 +75,27 @@ func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor) error {
 	})
 }
 
-func stateOf(gov *govern.Governor, request *approval.Request) string {
+func stateOf(call *approver.Call) string {
+	until := call.Until.Time().Local()
 	switch {
-	case gov.Approvals().Check(request) != nil:
-		return "CHANGED, do not approve"
-	case request.Approved() && request.Ending:
-		return "ended here, not yet in the region"
-	case request.Approved() && request.Once:
+	case call.Approved() && call.Once:
 		return "approved once"
-	case request.Approved() && time.Until(request.Until) > 12*time.Hour:
-		return "approved until " + request.Until.Local().Format("Jan 2 15:04")
-	case request.Approved():
-		return "approved until " + request.Until.Local().Format("15:04")
-	case !request.Until.IsZero():
-		return "approval expired"
+	case call.Approved() && time.Until(until) > 12*time.Hour:
+		return "approved until " + until.Format("Jan 2 15:04")
+	case call.Approved():
+		return "approved until " + until.Format("15:04")
+	case call.State != outcome.RequestWaiting:
+		return string(call.State)
+	case call.NotYours:
+		return "waiting for " + call.Needs()
+	case call.Warning != "":
+		return "cannot be approved here"
 	}
 	return "waiting"
 }
 
-func ageOf(w *approval.Request) string {
-	at, err := time.Parse(time.RFC3339, w.At)
-	if err != nil {
-		return "-"
-	}
-	age := time.Since(at)
+func ageOf(call *approver.Call) string {
+	age := max(time.Since(call.Asked.Time()), 0)
 	if age >= time.Hour {
 		return fmt.Sprintf("%dh", int(age.Hours()))
 	}
@@ -111,130 +103,236 @@ func ageOf(w *approval.Request) string {
 }
 
 type approveOptions struct {
+	deskOptions
+
 	validFor time.Duration
 	deny     bool
 	always   bool
 	end      bool
-	key      string
+	show     bool
+	reason   string
 }
 
 func newApproveCommand() *cobra.Command {
 	opts := &approveOptions{}
 	cmd := &cobra.Command{
 		Use:   "approve [ID|RULE]",
-		Short: "List the calls that wait for you, or let an agent make one",
+		Short: "List the calls that wait for you, and approve or deny one",
 		Args:  takesAtMost("an id"),
-		Long: `Without an ID, approve lists the calls that wait.
+		Long: `Without an ID, approve lists the calls that wait: those of this machine, and those in your region that
+you may decide.
 
 With one, it shows a call that a rule holds back, and signs your approval with your approver key. The agent
-can then repeat the call: once within an hour, or with --for any number of times until then.
+can then repeat the call: once within an hour, or with --for any number of times until then. --deny signs a
+rejection: for a day, the agent gets your --reason whenever it repeats the call.
 
 With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name
 a rule in the project's folder. "bizra approve --always" lists these standing approvals, and --end ends one.
+With the ID of a call of this machine, --end withdraws the call or its approval, without a passphrase.
 
-The key is ~/.bizra/approver.key. It is encrypted, since agents run as the same user and could read it. --key names
-another Ed25519 key with a passphrase, or a public key (*.pub) whose private key an SSH agent holds; add that with
-"ssh-add -c", so that the SSH agent asks you each time.`,
+The key is ~/.bizra/approver.key, or that of your login from "bizra invite approver". It is encrypted, since agents
+run as the same user and could read it. --key names another Ed25519 key with a passphrase, or a public key (*.pub) whose
+private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agent asks you each time.`,
 		Example: `  bizra approve
-  bizra approve k7f2mq4x
-  bizra approve k7f2mq4x --for 1h
-  bizra approve k7f2mq4x --deny
+  bizra approve 5c1e90ab77d4 --show
+  bizra approve 5c1e90ab77d4
+  bizra approve 5c1e90ab77d4 --for 1h
+  bizra approve 5c1e90ab77d4 --deny --reason 'Refunded last week'
   bizra approve --always check-skipped
   bizra approve --end 3fa81c07d2b9`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return withHome(opts.list)(cmd, args)
-			}
-
-			err := withHome(opts.run)(cmd, args)
-			if isHex(args[0]) && (errors.Is(err, userdir.ErrNotSetUp) || errors.Is(err, approval.ErrNotWaiting)) {
-				return fmt.Errorf(
-					"%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
-					err, args[0])
-			}
-			return err
-		},
+		RunE: opts.run,
 	}
+
+	opts.addDeskFlags(cmd)
 	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
 	restrict(cmd, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax),
 		between(0, approveForMax))
-	cmd.Flags().BoolVar(&opts.deny, "deny", false, "deny the call, or end its approval")
+	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for a day, even if it is approved")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "with --deny: what the agent is told")
+	cmd.Flags().BoolVar(&opts.show, "show", false, "only show the call")
 	cmd.Flags().BoolVar(&opts.always, "always", false,
 		"approve every call in this project that only this rule asks about")
-	cmd.Flags().BoolVar(&opts.end, "end", false, "end a standing approval")
-	cmd.MarkFlagsMutuallyExclusive("for", "always", "end")
-	cmd.MarkFlagsMutuallyExclusive("deny", "always", "end")
-	cmd.Flags().StringVar(&opts.key, "key", "",
-		"the approver's key file (default: "+settings.FileApprover+" in ~/.bizra)")
+	cmd.Flags().BoolVar(&opts.end, "end", false, "end a standing approval, or withdraw a call of this machine")
+	cmd.MarkFlagsMutuallyExclusive("for", "deny", "always", "end", "show")
 	return cmd
 }
 
-func (opts *approveOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	if opts.end {
-		if err := gov.Approvals().EndStanding(cmd.Context(), args[0]); err != nil {
-			return err
-		}
-		return showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
+func (opts *approveOptions) decision() approver.Decision {
+	switch {
+	case opts.deny:
+		return approver.Decision{Step: approver.Deny, Reason: opts.reason}
+	case opts.end:
+		return approver.Decision{Step: approver.End}
+	case opts.always:
+		return approver.Decision{Step: approver.Always}
+	case opts.validFor > 0:
+		return approver.Decision{Step: approver.For, For: opts.validFor}
+	default:
+		return approver.Decision{Step: approver.Once}
 	}
-
-	request, err := localapi.WaitingCall(gov, args[0])
-	var standing *approval.StandingApproval
-	if opts.always {
-		// The argument is the id of a waiting call, or else the name of a rule. In the second case, request stays nil.
-		if err == nil {
-			standing, err = gov.Approvals().NewStanding(request.Rule, request.RealProject, request.ToolVersion)
-		} else {
-			standing, err = gov.Approvals().NewStanding(args[0], settings.WorkingProject(), "")
-		}
-	}
-	if err != nil {
-		return err
-	}
-	if opts.deny {
-		if err := gov.Approvals().Refuse(cmd.Context(), request); err != nil {
-			return err
-		}
-		return showf(cmd, request, "denied: %s in %s\n",
-			visible(request.Command()), visible(format.Tilde(request.Folder)))
-	}
-
-	openApprover := func() (pci.Signer, error) {
-		if err := describeApproval(cmd.ErrOrStderr(), request, standing); err != nil {
-			return nil, err
-		}
-		path := cmp.Or(opts.key, gov.ApproverPath())
-		return localapi.OpenApprover(path, passphraseOf(path))
-	}
-	err = localapi.Approve(cmd.Context(), gov, request, standing, opts.validFor, userAgent(), openApprover)
-	if err != nil {
-		return err
-	}
-	if standing != nil {
-		return showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
-			standing.Rule, visible(format.Tilde(standing.Project)), approval.StandingIDDigits, standing.ID)
-	}
-
-	return showf(cmd, request, "%s: %s in %s\nThe agent can repeat the call now.\n",
-		stateOf(gov, request), visible(request.Command()), visible(format.Tilde(request.Folder)))
 }
 
-// describeApproval shows what a person is about to sign. Either the request or the standing approval may be nil.
-func describeApproval(out io.Writer, request *approval.Request, standing *approval.StandingApproval) error {
-	if request != nil {
-		if err := describeWaiting(out, request); err != nil {
+func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
+	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0
+	switch {
+	case isGiven(cmd, "reason") && !opts.deny:
+		return usagef("--reason explains a rejection: add --deny")
+	case len(args) == 0 && needsID:
+		return usagef("the ID is missing: `bizra approve` lists the calls that wait")
+	case len(args) == 0 && opts.always:
+		return withHome(listStandingApprovals)(cmd, args)
+	}
+
+	desks, err := opts.desks(cmd)
+	if err != nil {
+		return withAdviceOnID(err, args)
+	}
+	if len(args) == 0 {
+		return listWaiting(cmd, desks)
+	}
+
+	desk, call, err := desks.Find(cmd.Context(), args[0])
+	switch {
+	case err == nil:
+		return opts.decide(cmd, desk, call)
+	case opts.end:
+		return withHome(endStanding)(cmd, args)
+	case opts.always && errors.Is(err, approver.ErrNotWaiting):
+		return withHome(opts.approveRule)(cmd, args)
+	default:
+		return withAdviceOnID(err, args)
+	}
+}
+
+// withAdviceOnID says where else to look for an id under which no call waits.
+func withAdviceOnID(err error, args []string) error {
+	notWaiting := errors.Is(err, approver.ErrNotWaiting)
+	if len(args) == 0 || (!notWaiting && !errors.Is(err, userdir.ErrNotSetUp)) {
+		return err
+	}
+
+	switch id := args[0]; {
+	case isHex(id) && len(id) != wire.ShortIDDigits:
+		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
+			err, id)
+	case notWaiting:
+		return fmt.Errorf("%w: `bizra approve` lists those that wait, and `bizra log show %s` says what became of it",
+			err, format.Shell(id))
+	default:
+		return fmt.Errorf("%w\nTo decide for a team, log in with a line from `bizra invite approver`", err)
+	}
+}
+
+// decide shows a call, and signs the decision of the options.
+func (opts *approveOptions) decide(cmd *cobra.Command, desk *approver.Desk, call *approver.Call) (err error) {
+	ctx := cmd.Context()
+	decision := opts.decision()
+	ask := sync.OnceValues(opts.passphraseFor(desk))
+
+	wasHidden := call.Hidden && !opts.end
+	if wasHidden {
+		remark(cmd, "The region shows the arguments only to your key. Opening it decides nothing yet.")
+		if err := desk.Decide(ctx, call, approver.Decision{Step: approver.Reveal}, ask); err != nil {
+			return err
+		}
+		if call, err = desk.Find(ctx, call.Ref()); err != nil {
 			return err
 		}
 	}
 
-	if standing != nil {
-		fmt.Fprintf(out, "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n",
-			visible(format.Tilde(standing.Project)), standing.Rule, visible(standing.Message))
+	if opts.show && asJSON(cmd) {
+		return show(cmd, call, nil)
 	}
-	if standing != nil && standing.ToolVersion != "" {
-		fmt.Fprintf(out, "only     for the tool %s, until its declaration or definition changes\n",
-			visible(request.Tool))
+	if opts.show {
+		return describeWaiting(cmd.OutOrStdout(), call)
 	}
-	return nil
+
+	if err := present(cmd, call, decision.Step, wasHidden); err != nil {
+		return err
+	}
+	if err := desk.Decide(ctx, call, decision, ask); err != nil {
+		return err
+	}
+	return showDecided(cmd, call, decision)
+}
+
+// present shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
+func present(cmd *cobra.Command, call *approver.Call, step approver.Step, keyIsOpen bool) error {
+	if err := call.Check(step); err != nil || step == approver.End {
+		return err
+	}
+	if err := describeWaiting(cmd.ErrOrStderr(), call); err != nil {
+		return err
+	}
+	if step == approver.Always {
+		describeStanding(cmd.ErrOrStderr(), call.Project, call.Rules[0], call.Message)
+	}
+	if !keyIsOpen || step == approver.Deny {
+		return nil
+	}
+
+	agreed, err := confirm(cmd, "Approve this call?", false)
+	if err == nil && !agreed {
+		return errors.New("nothing was decided: the call still waits")
+	}
+	return err
+}
+
+func showDecided(cmd *cobra.Command, call *approver.Call, decision approver.Decision) error {
+	what := call.Summary
+	if call.Local && call.Folder != "" {
+		what += " in " + call.Folder
+	}
+	what = visible(what)
+
+	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Step}
+	switch decision.Step {
+	case approver.Deny:
+		return showf(cmd, result, "denied: %s\nFor a day, the same call is denied without a question.\n", what)
+	case approver.End:
+		return showf(cmd, result, "ended: %s\nIf the agent repeats the call, it waits again.\n", what)
+	case approver.Always:
+		return showf(cmd, result, "approved always: %s in %s\n`bizra approve --always` says how to end that.\n",
+			call.Rules[0], visible(format.Tilde(call.Project)))
+	case approver.For:
+		until := time.Now().Add(decision.For).Format("Jan 2 15:04")
+		return showf(cmd, result, "approved until %s: %s\nThe agent can repeat the call now.\n", until, what)
+	default:
+		return showf(cmd, result, "approved once: %s\nThe agent can repeat the call now.\n", what)
+	}
+}
+
+func endStanding(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if err := gov.Approvals().EndStanding(cmd.Context(), args[0]); err != nil {
+		return err
+	}
+	return showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
+}
+
+// approveRule signs a standing approval for the project of the working directory.
+func (opts *approveOptions) approveRule(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	standing, err := gov.Approvals().NewStanding(args[0], settings.WorkingProject(), "")
+	if err != nil {
+		return err
+	}
+	describeStanding(cmd.ErrOrStderr(), standing.Project, standing.Rule, standing.Message)
+
+	desk := opts.homeDesk(gov)
+	signer, err := desk.Unlock(cmd.Context(), opts.passphraseFor(desk))
+	if err != nil {
+		return err
+	}
+	if err := localapi.ApproveStanding(cmd.Context(), gov, standing, signer); err != nil {
+		return err
+	}
+
+	return showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
+		standing.Rule, visible(format.Tilde(standing.Project)), approval.StandingIDDigits, standing.ID)
+}
+
+func describeStanding(out io.Writer, project, rule, message string) {
+	fmt.Fprintf(out, "project  %s\nalways   EVERY call there runs without a question by the rule %s\n",
+		visible(format.Tilde(project)), visible(strings.TrimSuffix(rule+": "+message, ": ")))
 }
 
 const (
@@ -249,7 +347,7 @@ var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 // describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
 // matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
 // has only labels of this program, and the effects and the rule come last.
-func describeWaiting(out io.Writer, request *approval.Request) error {
+func describeWaiting(out io.Writer, call *approver.Call) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
 	var page strings.Builder
 	lines := 0
@@ -261,12 +359,18 @@ func describeWaiting(out io.Writer, request *approval.Request) error {
 		}
 	}
 
-	row("agent", request.AgentID+" in "+format.Tilde(request.Folder))
-	row("tool", request.Tool)
+	row("agent", strings.TrimSuffix(call.AgentID+" in "+call.Folder, " in "))
+	if !call.Local {
+		row("owner", call.Owner)
+	}
+	row("tool", call.Tool)
+
 	lines = 0
-	for _, argument := range request.Arguments() {
-		text := localapi.ArgumentText(argument.Value)
-		text = blankLines.ReplaceAllStringFunc(text, func(blank string) string {
+	for _, fact := range call.Context {
+		row("context", fact.Name+": "+fact.Text)
+	}
+	for _, argument := range call.Input {
+		text := blankLines.ReplaceAllStringFunc(argument.Text, func(blank string) string {
 			return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1)
 		})
 		label := "input"
@@ -282,11 +386,32 @@ func describeWaiting(out io.Writer, request *approval.Request) error {
 				lines))
 	}
 
-	for _, e := range request.Effects {
+	describeTerms(call, row)
+	_, err := io.WriteString(out, page.String())
+	return err
+}
+
+// describeTerms adds the rows that the region knows.
+func describeTerms(call *approver.Call, row func(label, text string)) {
+	for _, amount := range call.Counted() {
+		row("counts", amount.Name+": "+amount.Text)
+	}
+	for _, e := range call.Effects {
 		row("effect", describe.To(e))
 	}
 
-	row("rule", request.Rule+": "+request.Message)
-	_, err := io.WriteString(out, page.String())
-	return err
+	rules := cmp.Or(strings.Join(call.Rules, ", "), "one of the agent's machine")
+	row("rule", strings.TrimSuffix(rules+": "+call.Message, ": "))
+	if len(call.By) > 0 {
+		row("needs", call.Needs())
+	}
+	if call.State != outcome.RequestWaiting {
+		row("state", strings.TrimSuffix(stateOf(call)+" by "+call.Approver, " by "))
+	}
+	if call.Reason != "" {
+		row("reason", call.Reason)
+	}
+	if call.Warning != "" {
+		row("WARNING", call.Warning)
+	}
 }

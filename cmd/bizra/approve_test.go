@@ -7,8 +7,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/calllog"
 )
 
@@ -49,14 +50,13 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &approval.Request{
+		w := &approver.Call{Local: true, Folder: "/srv/\x1b[8mshop", Input: approver.Arguments(input), Request: wire.Request{
+			State:   "waiting",
 			AgentID: "ada-laptop.codex",
-			Folder:  "/srv/\x1b[8mshop",
 			Tool:    "shell",
-			Input:   input,
-			Rule:    "uncommitted-work",
+			Rules:   []string{"uncommitted-work"},
 			Effects: []effect.Effect{{Does: "delete", What: "edits"}},
-		}
+		}}
 		if err := describeWaiting(&out, w); err != nil {
 			t.Fatal(err)
 		}

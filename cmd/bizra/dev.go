@@ -92,11 +92,12 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 	var level slog.LevelVar
 	level.Set(logLevel(opts.log))
 	cfg := dev.Config{
-		Dir:     opts.dir,
-		HTTP:    opts.http,
-		Tree:    opts.tree,
-		Version: programVersion(),
-		Log:     newLogger(cmd, &level),
+		Dir:      opts.dir,
+		HTTP:     opts.http,
+		Tree:     opts.tree,
+		Visitors: opts.traffic,
+		Version:  programVersion(),
+		Log:      newLogger(cmd, &level),
 	}
 	if cfg.Dir == "" {
 		user, err := os.UserHomeDir()
@@ -237,7 +238,8 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	if opts.traffic {
 		agents = "Example agents are at work, and a member is about to join: watch them at " +
 			fed.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
-			"The pages show everything, also what the agents sent, without a sign-in."
+			"The pages show everything, also what the agents sent, without a sign-in.\n" +
+			"At /approvals, you decide about the calls of theirs that wait."
 	}
 
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), `

@@ -15,11 +15,10 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/memory"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -256,16 +255,15 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args
 
 // approveMemory lets the person approve their own memory, as `bizra approve` would.
 func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
-	w, err := localapi.WaitingCall(gov, id)
+	desk := new(deskOptions).homeDesk(gov)
+	call, err := desk.Find(cmd.Context(), id)
 	if err != nil {
 		return err
 	}
-	return localapi.Approve(cmd.Context(), gov, w, nil, 0, userAgent(), func() (pci.Signer, error) {
-		if err := describeWaiting(cmd.ErrOrStderr(), w); err != nil {
-			return nil, err
-		}
-		return localapi.OpenApprover(gov.ApproverPath(), passphraseOf(gov.ApproverPath()))
-	})
+	if err := present(cmd, call, approver.Once, false); err != nil {
+		return err
+	}
+	return desk.Decide(cmd.Context(), call, approver.Decision{Step: approver.Once}, passphraseOf(gov.ApproverPath()))
 }
 
 func newMemoryShowCommand() *cobra.Command {

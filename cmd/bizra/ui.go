@@ -7,9 +7,11 @@ import (
 	"os/exec"
 	"runtime"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/localapi"
@@ -17,7 +19,7 @@ import (
 )
 
 type uiOptions struct {
-	clientOptions
+	deskOptions
 
 	port      uint16
 	noBrowser bool
@@ -35,13 +37,16 @@ agents did, the calls that wait for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With a login or --node, the pages show the calls of all agents of a region.`,
+With a login or --node, the pages show the calls of all agents of a region.
+
+A decision is signed on this machine, with the same key and passphrase as for "bizra approve". A login without such a
+key only reads.`,
 		Example: `  bizra ui
   bizra ui --node http://10.0.0.7:8420`,
 		RunE: opts.run,
 	}
 
-	opts.addNodeFlag(cmd)
+	opts.addDeskFlags(cmd)
 	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
 	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
 	addLogFlag(cmd, &opts.log, "warn")
@@ -54,7 +59,10 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	if local {
 		calls, err := openLocalCalls()
 		if err == nil {
-			return opts.servePages(cmd, localapi.LocalPages(calls, pageClient(calls.Governor.Nodes())))
+			cfg := localapi.LocalPages(calls, pageClient(calls.Governor.Nodes()))
+			cfg.Approvals = opts.homeDesk(calls.Governor)
+			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
+			return opts.servePages(cmd, cfg)
 		}
 		if !errors.Is(err, userdir.ErrNotSetUp) {
 			return err
@@ -85,13 +93,26 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
+	desk, err := opts.regionDesk(cmd, cfg.Region)
+	if err != nil {
+		return err
+	}
+	if desk.Open != nil {
+		cfg.Approvals = desk
+		cfg.NoPassphrase = strings.HasSuffix(opts.regionKey, ".pub")
+	}
 	return opts.servePages(cmd, cfg)
 }
 
 func (opts *uiOptions) servePages(cmd *cobra.Command, cfg page.Config) error {
 	defer cfg.Region.Close()
 	cfg.Log = newLogger(cmd, logLevel(opts.log))
-	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), func(address string) error {
+
+	first := "/activity"
+	if opts.loginRole == grant.Approver {
+		first = "/approvals"
+	}
+	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), first, func(address string) error {
 		return opts.offer(cmd, address)
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/storage/recall"
 )
@@ -67,6 +68,9 @@ type Config struct {
 	Open bool
 	// RegionPort returns the HTTP port of another region on this host, or "". The pages link to it. It may be nil.
 	RegionPort func(region string) string
+	// Visitor lets everybody who reaches the pages of an Open node decide about calls. Only `bizra dev --traffic` sets
+	// it, and no option of a node does.
+	Visitor page.Approvals
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 	// Activity is the index of agents' calls, or nil.

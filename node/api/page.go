@@ -34,11 +34,13 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	}
 
 	pages, err := page.New(page.Config{
-		Region:     c,
-		Status:     own,
-		RegionPort: s.cfg.RegionPort,
-		Log:        s.cfg.Log,
-		SignedIn:   func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
+		Region:       c,
+		Status:       own,
+		Approvals:    s.cfg.Visitor,
+		NoPassphrase: true,
+		RegionPort:   s.cfg.RegionPort,
+		Log:          s.cfg.Log,
+		SignedIn:     func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
 	})
 	if err != nil {
 		return err
@@ -46,6 +48,18 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 
 	if err := s.addLogin(mux); err != nil {
 		return err
+	}
+
+	if s.cfg.Visitor != nil {
+		mux.Handle("POST /approvals/", s.wrap(&route{
+			method: http.MethodPost,
+			path:   "/approvals/",
+			role:   access.Operator,
+			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
+				pages.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r))))
+				return nil
+			},
+		}))
 	}
 
 	for _, pattern := range page.Paths() {

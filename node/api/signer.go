@@ -56,8 +56,11 @@ func peerKey(r *http.Request) []byte {
 // roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with
 // an operator's id.
 func roleForProof(e *pci.Envelope) access.Role {
+	// An agent may withdraw its own call. To reject that of another one is a decision like an approval.
+	rejects := e.Payload.Action == action.ApprovalEnd && e.Payload.Data.At("agent_id").String() != e.Sender.AgentID
+
 	switch {
-	case e.Payload.Action == action.ApprovalGrant:
+	case e.Payload.Action == action.ApprovalGrant, rejects:
 		return access.Approver
 	case action.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
 		return access.Operator

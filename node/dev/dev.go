@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -95,10 +96,11 @@ type Config struct {
 	Document *federation.Document
 	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is
 	// "", the nodes listen where they did before, or else on the first free ports from 8420 on.
-	HTTP    string
-	Tree    bool   // also run two children of the first region
-	Version string // of the program
-	Log     *slog.Logger
+	HTTP     string
+	Tree     bool   // also run two children of the first region
+	Visitors bool   // whoever opens the pages may decide about the calls of the example agents
+	Version  string // of the program
+	Log      *slog.Logger
 }
 
 // Federation is a running federation.
@@ -107,8 +109,9 @@ type Federation struct {
 	Nodes    []*node.Node // in the order of the document
 	Children []*Federation
 
-	clients map[string]*client.Client // by region
-	ports   sync.Map                  // HTTP port of each region's first node; running nodes read it while others start
+	clients  map[string]*client.Client // by region
+	visitors map[string]*visitor       // by region
+	ports    sync.Map                  // HTTP port of each region's first node; running nodes read it while others start
 }
 
 // Start starts all nodes. It returns when they are ready and the user's agent is registered.
@@ -127,13 +130,16 @@ func Start(ctx context.Context, cfg Config) (*Federation, error) {
 
 // start starts a federation and its children. parent has the URLs of the parent's region, if there is one.
 func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*Federation, error) {
-	f := &Federation{Config: cfg, clients: map[string]*client.Client{}}
+	f := &Federation{Config: cfg, clients: map[string]*client.Client{}, visitors: map[string]*visitor{}}
 	err := f.startNodes(ctx, plan, parent)
 	if err == nil {
 		err = node.AwaitReady(ctx, f.Nodes...)
 	}
 	if err == nil {
 		_, err = f.register(ctx, cfg.Document.Regions[0].Name, "", userOwner, FileAgentKey)
+	}
+	if err == nil {
+		err = f.admitVisitors(ctx)
 	}
 	if err == nil && cfg.Tree {
 		err = f.startChildren(ctx, plan)
@@ -153,6 +159,12 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			return err
 		}
 
+		var decides page.Approvals
+		if f.Visitors {
+			f.visitors[region.Name] = new(visitor)
+			decides = f.visitors[region.Name]
+		}
+
 		for _, v := range region.Voters {
 			own := filepath.Join(f.Dir, v.Name)
 			cfg := node.Config{
@@ -170,6 +182,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			cfg.API.RegionPort = f.portOf
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
 			cfg.API.Open = true // these nodes are only for trying things out
+			cfg.API.Visitor = decides
 			if len(f.Nodes) > 0 {
 				cfg.Join = f.Nodes[0].Addresses()
 			}

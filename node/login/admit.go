@@ -44,7 +44,7 @@ func (c *Context) redeem(ctx context.Context, line *invitation.Line, user User) 
 
 	who := enroll.Newcomer{Key: key}
 	public := [][32]byte{key.Public()}
-	if purpose, path := c.secondKey(); purpose != "" {
+	if purpose, path := c.SecondKey(); purpose != "" {
 		second, err := c.openSigner(path, user.Passphrase)
 		if err != nil {
 			return err

@@ -169,8 +169,8 @@ func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signe
 	return key, nil
 }
 
-// secondKey returns the purpose and the file of the key that signs beside the login key. Both are "" if there is none.
-func (c *Context) secondKey() (grant.Purpose, string) {
+// SecondKey returns the purpose and the file of the key that signs beside the login key. Both are "" if there is none.
+func (c *Context) SecondKey() (grant.Purpose, string) {
 	switch {
 	case c.IsOperator():
 		return grant.OperatorKey, c.OperatorKeyPath()

@@ -217,7 +217,7 @@ func (c *Context) create(req Request) (err error) {
 	defer os.RemoveAll(c.dir)
 
 	if needsKey {
-		_, path := c.secondKey()
+		_, path := c.SecondKey()
 		c.signer, err = keyfile.Create(path, passphrase)
 	} else if req.OperatorKey != "" {
 		c.OperatorKeyFile, err = filepath.Abs(req.OperatorKey)

@@ -1,76 +1,68 @@
 package page
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// Approvals manages the calls of this machine that wait for a person.
+// Approvals lists and decides the calls that wait for a person. [approver.Desk] describes the methods.
 type Approvals interface {
-	// Waiting returns the waiting calls and the approved calls that have not run yet, the oldest first.
-	Waiting(ctx context.Context) ([]Waiting, error)
-	// Approve signs an approval of a call. If d is 0, it is valid for one attempt, otherwise for all attempts within d.
-	// If the passphrase is wrong, the error matches [ErrPassphrase]. If the call no longer has this [Waiting.Digest],
-	// it matches [ErrChanged].
-	Approve(ctx context.Context, id, digest string, d time.Duration, passphrase []byte) error
-	// Refuse rejects a waiting call, or ends its approval. It checks the digest like Approve.
-	Refuse(ctx context.Context, id, digest string) error
+	Waiting(ctx context.Context) ([]approver.Call, error)
+	Decide(ctx context.Context, call *approver.Call, decision approver.Decision, ask approver.Passphrase) error
 }
 
-// Always is the duration that approves one attempt of a call, and from then on its rule in [Waiting.Project].
-const Always time.Duration = -1
-
-// Errors of [Approvals].
 var (
-	ErrPassphrase = errors.New("the passphrase is wrong")
-	ErrChanged    = errors.New("this call has changed since the page showed it, so nothing was decided: read it again")
-	ErrNotWaiting = errors.New("this call is no longer waiting")
+	errChanged    = errors.New("this call has changed since the page showed it, so nothing was decided: read it again")
+	errNotWaiting = errors.New("this call is no longer waiting")
 )
 
-// Waiting is a call that waits for a person.
-type Waiting struct {
-	ID, Agent, Folder, Tool string
-	Project                 string     // "" if the folder no longer exists
-	Input                   []Argument // complete, because the end of a command can matter more than its beginning
-	Effects                 []effect.Effect
-	Rule, Message           string
-	At, Ends                time.Time // Ends is when the request or its approval expires
-	Approved, Once          bool
-	Digest                  string // of the whole call; every link and form of a decision has it
-	Warning                 string // why the call must not be approved, or what is wrong with its approval
-}
-
-// Argument is one argument of the call.
-type Argument struct{ Name, Text string }
+// asksMax limits the cards of a page. Later calls appear as the first ones are decided.
+const asksMax = 50
 
 type approvalsPage struct {
-	Lead, Text string
-	Fault      string // of a decision whose form is no longer shown
-	Asks       []ask
-	Approved   []ask
-	Elsewhere  []row // calls that wait on other machines
+	Lead, Text   string
+	Fault        string // of the list, or of a decision whose form is no longer shown
+	Asks         []ask
+	More         int // calls beyond asksMax
+	Approved     []ask
+	Decides      bool // the page has buttons
+	NoPassphrase bool
+}
+
+// begunDecision is a decision that a person has begun: on which call, and what went wrong with it.
+type begunDecision struct {
+	id, digest string
+	step       approver.Step
+	reason     string
+	fault      string
 }
 
 // ask is a waiting call, with the current step of the person's decision.
 type ask struct {
-	Waiting
+	*approver.Call
+
 	Title, Since, Left string
 	LeftPercent        int
 	Command            []piece
 	Claim              string
 	Others             []argument
 	Touches            []touch
-	Final              bool   // the call cannot be undone, so the page does not suggest approving it
-	Step               string // "", "once", "hour", "always" or "deny"
+	Final              bool          // the call cannot be undone, so the page does not suggest approving it
+	Step               approver.Step // "" until the person presses a button
+	Typed              string        // the reason, after a wrong passphrase
 	Fault              string
 }
 
@@ -84,94 +76,130 @@ type touch struct{ Text, Note, Class string }
 
 const approvedFor = time.Hour // unless the approval is for one attempt
 
-func (h *Handler) approvals(q *request) (*content, error) {
-	return h.approvalsContent(q, q.PathValue("id"), q.URL.Query().Get("digest"), q.URL.Query().Get("step"), "")
+func (h *Handler) listWaiting(q *request) ([]approver.Call, error) {
+	if h.cfg.Approvals != nil {
+		return h.cfg.Approvals.Waiting(q.Context())
+	}
+	onlyReads := approver.Desk{Region: h.cfg.Region.WithToken(q.token)}
+	return onlyReads.Waiting(q.Context())
 }
 
-// approvalsContent shows all waiting calls. For the call with this id, it shows the given step of the decision,
-// unless the person began the decision on a call with another digest.
-func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (*content, error) {
-	page := &approvalsPage{Fault: fault}
-	shown := &content{page: "approvals", title: "Approvals", data: page}
-	if h.cfg.Approvals == nil {
-		return shown, h.elsewhere(q, page)
+func begunIn(r *http.Request) begunDecision {
+	return begunDecision{
+		id:     r.PathValue("id"),
+		digest: r.FormValue("digest"),
+		step:   approver.Step(r.FormValue("step")),
+		reason: r.PostFormValue("reason"),
 	}
+}
 
-	all, err := h.cfg.Approvals.Waiting(q.Context())
-	if err != nil {
+// find returns the call that the person has seen. An agent can give its ID to another call.
+func (b *begunDecision) find(calls []approver.Call) (*approver.Call, error) {
+	missing := errNotWaiting
+	for i := range calls {
+		if calls[i].ID != b.id {
+			continue
+		}
+
+		// While the region is down, a call lacks its entry. To end its approval must work even then, and signs nothing.
+		endsLocal := b.step == approver.End && calls[i].Local
+		if calls[i].Digest() == b.digest || endsLocal {
+			return &calls[i], nil
+		}
+		missing = errChanged
+	}
+	return nil, missing
+}
+
+func (h *Handler) approvals(q *request) (*content, error) {
+	begun := begunIn(q.Request)
+
+	// An address without a digest comes from elsewhere, so the person has seen nothing yet that could have changed.
+	calls, _ := q.waiting() // approvalsContent shows the error
+	if call, err := approver.Find(calls, begun.id); err == nil && begun.digest == "" {
+		begun.id = call.ID
+		begun.digest = call.Digest()
+	}
+	return h.approvalsContent(q, &begun)
+}
+
+func asSentence(err error) string { return format.Capital(strings.TrimSuffix(err.Error(), ".")) + "." }
+
+// approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
+// for that of its neighbor.
+func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, error) {
+	calls, err := q.waiting()
+	if err != nil && len(calls) == 0 {
 		return nil, err
 	}
 
-	for _, w := range all {
-		a := newAsk(q, w)
-		switch {
-		case w.ID != id, w.Approved, w.Warning != "" && step != "deny":
-			// No step is shown for another call or an approved one. A call with a warning can only be denied.
-		case digest != "" && digest != w.Digest:
-			page.Fault = format.Capital(ErrChanged.Error()) + "."
-		default:
-			a.Step = step
-			a.Fault = fault
-			page.Fault = ""
-		}
-
-		if w.Approved {
-			page.Approved = append(page.Approved, a)
-		} else {
-			page.Asks = append(page.Asks, a)
-		}
+	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
+	shown := &content{page: "approvals", title: "Approvals", data: page}
+	page.introduce(q.waitingCount())
+	if err != nil && page.Fault == "" {
+		page.Fault = "The region does not answer, so these are only the calls of this machine. " + h.cfg.Unreachable
 	}
 
-	switch n := len(page.Asks); n {
-	case 0:
-		page.Lead = "Nothing waits for a person."
-	case 1:
-		page.Lead = "One call waits for a person."
-		page.Text = "It has not run. The agent continues with other work, and may repeat the call after you approve it."
-	default:
-		page.Lead = format.Number(int64(n)) + " calls wait for a person."
-		page.Text = "They have not run. The agents continue with other work, and may repeat a call after " +
-			"you approve it."
+	chosen, err := begun.find(calls)
+	if err != nil {
+		if begun.id != "" && page.Fault == "" {
+			page.Fault = asSentence(err)
+		}
+		page.list(q, calls)
+		return shown, nil
 	}
 
+	card := newAsk(q, chosen)
+	if page.Decides && chosen.Allows(begun.step) {
+		card.Step = begun.step
+		card.Typed = begun.reason
+		card.Fault = begun.fault
+		page.Fault = ""
+	}
+	page.Asks = []ask{card}
 	return shown, nil
 }
 
-// elsewhere lists waiting calls of other machines. They can be approved only there.
-func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
-	list, err := q.calls.List(q.Context(), client.ActivityQuery{
-		Decision: client.CallWaiting,
-		Since:    q.now.Add(-24 * time.Hour),
-		Limit:    rowsMax,
-	})
-	if err != nil {
-		return err
+func (p *approvalsPage) list(q *request, calls []approver.Call) {
+	for i := range calls {
+		switch call := &calls[i]; {
+		case call.Approved():
+			p.Approved = append(p.Approved, newAsk(q, call))
+		case len(p.Asks) < asksMax:
+			p.Asks = append(p.Asks, newAsk(q, call))
+		default:
+			p.More++
+		}
+	}
+}
+
+func (p *approvalsPage) introduce(waiting int) {
+	switch waiting {
+	case 0:
+		p.Lead = "Nothing waits for a person."
+		return
+	case 1:
+		p.Lead = "One call waits for a person."
+		p.Text = "It has not run. The agent may repeat the call after it is approved."
+	default:
+		p.Lead = format.Number(int64(waiting)) + " calls wait for a person."
+		p.Text = "They have not run. An agent may repeat its call after it is approved."
 	}
 
-	p.Lead = "Nothing waits for a person."
-	if list.Behind != nil {
-		p.Lead = "No waiting call is known yet."
+	if !p.Decides {
+		p.Text += " This page has no key to sign with. Approvers decide in `bizra ui` on their own machines, " +
+			"and an operator adds one with `bizra invite approver`."
 	}
-
-	for i := range list.Calls {
-		c := &list.Calls[i]
-		p.Elsewhere = append(p.Elsewhere, q.row(c, &filter{}))
-	}
-
-	if n := len(p.Elsewhere); n > 0 {
-		p.Lead = format.Number(int64(n)) + plural(n, " call waits", " calls wait") + " for a person."
-		p.Text = "A call is approved on the machine that has its command: run `bizra ui` there, or `bizra approve`."
-	}
-	return nil
 }
 
 // newAsk prepares a waiting call for the person who decides it. Its title names the most severe effect.
-func newAsk(req *request, waiting Waiting) ask {
-	question := ask{Waiting: waiting, Since: req.clock(waiting.At.Format(time.RFC3339)), Title: "Make a call"}
+func newAsk(req *request, waiting *approver.Call) ask {
+	asked := waiting.Asked.Time()
+	question := ask{Call: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: "Make a call"}
 	input := slices.Clone(waiting.Input)
 
 	// Short arguments come first, so that the name of a file is before its content.
-	slices.SortStableFunc(input, func(x, y Argument) int { return len(x.Text) - len(y.Text) })
+	slices.SortStableFunc(input, func(x, y approver.Argument) int { return len(x.Text) - len(y.Text) })
 	for _, arg := range input {
 		switch arg.Name {
 		case "command":
@@ -206,16 +234,16 @@ func newAsk(req *request, waiting Waiting) ask {
 		question.Touches = append(question.Touches, t)
 	}
 
-	left := waiting.Ends.Sub(req.now)
+	left := waiting.Until.Time().Sub(req.now)
 	question.Left = format.Duration(max(left, 0))
-	if whole := waiting.Ends.Sub(waiting.At); whole > 0 {
+	if whole := waiting.Until.Time().Sub(asked); whole > 0 {
 		question.LeftPercent = int(100 * left / whole)
 	}
 	return question
 }
 
 const (
-	bodyBytesMax = 4 << 10
+	bodyBytesMax = 8 << 10
 	triesMax     = 5 // wrong passphrases
 	triesWindow  = 10 * time.Minute
 )
@@ -253,16 +281,16 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 	}
 
 	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
-	id := r.PathValue("id")
-	digest := r.PostFormValue("digest")
-	step := r.PostFormValue("step")
-	err := h.decided(r, id, digest, step)
+	begun := begunIn(r)
+	err := h.decided(r, &begun)
 	if err == nil {
 		http.Redirect(w, r, "/approvals", http.StatusSeeOther)
 		return
 	}
+
+	begun.fault = asSentence(err)
 	h.serve(w, r, func(q *request) (*content, error) {
-		c, err2 := h.approvalsContent(q, id, digest, step, format.Capital(err.Error())+".")
+		c, err2 := h.approvalsContent(q, &begun)
 		if err2 == nil {
 			c.status = http.StatusUnprocessableEntity
 		}
@@ -273,41 +301,71 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 var errTries = errors.New(
 	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
 
-func (h *Handler) decided(r *http.Request, id, digest, step string) error {
-	if step == "deny" {
-		return h.cfg.Approvals.Refuse(r.Context(), id, digest)
-	}
-	if !h.tries.take() {
-		return errTries
+func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
+	calls, listErr := h.cfg.Approvals.Waiting(r.Context())
+	call, err := begun.find(calls)
+	if err != nil {
+		return cmp.Or(listErr, err)
 	}
 
-	d := map[string]time.Duration{"hour": approvedFor, "always": Always}[step]
-	err := h.cfg.Approvals.Approve(r.Context(), id, digest, d, []byte(r.PostFormValue("passphrase")))
-	if !errors.Is(err, ErrPassphrase) {
+	asked := false
+	passphrase := func() ([]byte, error) {
+		asked = h.tries.take()
+		if !asked {
+			return nil, errTries
+		}
+		return []byte(r.PostFormValue("passphrase")), nil
+	}
+
+	decision := approver.Decision{Step: begun.step, For: approvedFor, Reason: begun.reason}
+	err = h.cfg.Approvals.Decide(r.Context(), call, decision, passphrase)
+	if errors.Is(err, keyfile.ErrPassphrase) {
+		return keyfile.ErrPassphrase // without the path of the key
+	}
+	if asked {
 		h.tries.right()
 	}
 	return err
 }
 
-func (h *Handler) waitingCount(q *request) int {
-	if h.cfg.Approvals != nil {
-		all, _ := h.cfg.Approvals.Waiting(q.Context()) // the approvals page shows the error
-		n := 0
-		for _, w := range all {
-			if !w.Approved {
-				n++
-			}
+func (q *request) waitingCount() (count int) {
+	calls, _ := q.waiting() // the approvals page shows the error
+	for i := range calls {
+		if !calls[i].Approved() {
+			count++
 		}
-		return n
+	}
+	return count
+}
+
+// badge is the number of calls that waited at some time.
+type badge struct {
+	count int
+	at    time.Time
+}
+
+const badgeValid = 5 * time.Second
+
+// badgeCount returns the number in the badge of a page. An inbox comes with all its texts, which is too much to read
+// for every page.
+func (h *Handler) badgeCount(q *request, page string) int {
+	listsCalls := page == "approvals"
+
+	// A node has many users with different rights, so it asks its index for each.
+	if h.cfg.Approvals == nil && !listsCalls {
+		list, err := q.calls.List(q.Context(), client.ActivityQuery{Decision: client.CallWaiting, Limit: rowsMax})
+		if err != nil {
+			return 0 // the user may not be allowed to see them
+		}
+
+		// A step that was refused without a request waits in nobody's inbox.
+		return len(slices.DeleteFunc(list.Calls, func(call client.Call) bool { return call.Request == "" }))
 	}
 
-	list, err := q.calls.List(q.Context(), client.ActivityQuery{
-		Decision: client.CallWaiting,
-		Since:    q.now.Add(-24 * time.Hour),
-		Limit:    rowsMax,
-	})
-	if err != nil {
-		return 0 // the user may not be allowed to see them
+	last := h.badge.Load()
+	if listsCalls || last == nil || time.Since(last.at) > badgeValid {
+		last = &badge{count: q.waitingCount(), at: time.Now()}
+		h.badge.Store(last)
 	}
-	return len(list.Calls)
+	return last.count
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
@@ -164,15 +165,10 @@ func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
 	check.E2E(t)
 
 	for lost, want := range map[bool]string{false: "once", true: "deny"} {
-		waiting := page.Waiting{
-			ID:      "k7f2",
-			Ends:    time.Now().Add(time.Hour),
-			Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Lost: lost}},
-		}
-
+		waiting := waitingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
 		text := newSite(t, func(c *page.Config) {
 			c.Approvals = &fakeApprovals{
-				calls: []page.Waiting{waiting},
+				calls: []approver.Call{waiting},
 			}
 		}).get("/approvals", http.StatusOK)
 		if got := regexp.MustCompile(`class="button main" href="[^"]*step=(\w+)`).FindAllStringSubmatch(text, -1); len(got) != 1 || got[0][1] != want {

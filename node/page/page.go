@@ -22,12 +22,14 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -53,8 +55,10 @@ type Config struct {
 	Status *client.Client
 	// Calls reads the calls of this machine, with their commands. If it is nil, the pages show the region's calls.
 	Calls Calls
-	// Approvals manages the waiting calls of this machine. If it is nil, the pages say where a call can be approved.
+	// Approvals decides about waiting calls with a person's key. If it is nil, the pages only list the region's.
 	Approvals Approvals
+	// NoPassphrase says that this key needs none, for example because an SSH agent has it.
+	NoPassphrase bool
 	// Backends lists the backends of this machine's gateway. It may be nil.
 	Backends func(ctx context.Context) ([]Backend, error)
 	// Memories has the memories of this machine's owner. If it is nil, the pages show the region's, and the command
@@ -85,6 +89,7 @@ type Handler struct {
 	version string // of the static files
 	region  statusCache
 	tries   tries
+	badge   atomic.Pointer[badge]
 }
 
 // Paths returns the patterns for a [http.ServeMux].
@@ -240,6 +245,8 @@ type request struct {
 	token    string      // for the region's texts
 	now      time.Time   // in the user's time zone
 	state    *regionView // of the region
+
+	waiting func() ([]approver.Call, error) // asks once, so that the badge and the list agree
 }
 
 // frame is the data of the shared templates around the content.
@@ -270,6 +277,7 @@ func (h *Handler) newRequest(r *http.Request) *request {
 		now:      time.Now().In(zoneOf(r)),
 		state:    h.region.get(r.Context()),
 	}
+	req.waiting = sync.OnceValues(func() ([]approver.Call, error) { return h.listWaiting(req) })
 	if req.calls != nil {
 		return req
 	}
@@ -340,7 +348,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		_, offset := q.now.Zone()
 		f.Offset = offset / 60
 		f.Problems = h.problems(q)
-		f.Waiting = h.waitingCount(q)
+		f.Waiting = h.badgeCount(q, shown.page)
 		if q.state.err == nil {
 			f.Place = q.state.Region
 			f.Regions = h.otherRegions(q)

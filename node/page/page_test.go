@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/check"
@@ -366,7 +367,11 @@ func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
 // decide submits a decision about a waiting call, as a browser does.
 func (s *site) decide(id, step, passphrase string, header http.Header) (string, *http.Response) {
 	s.t.Helper()
-	form := url.Values{"step": {step}, "digest": {"of-" + id}, "passphrase": {passphrase}}
+	form := url.Values{"step": {step}, "passphrase": {passphrase}}
+	if call, err := approver.Find(newApprovals(time.Now()).calls, id); err == nil {
+		form.Set("digest", call.Digest())
+	}
+
 	r, err := http.NewRequestWithContext(s.t.Context(), http.MethodPost, s.url+"/approvals/"+id, strings.NewReader(form.Encode()))
 	if err != nil {
 		s.t.Fatal(err)
@@ -405,10 +410,10 @@ func TestApprove(t *testing.T) {
 	if text := s.get("/approvals", http.StatusOK); !strings.Contains(text, "Approved once") || !strings.Contains(text, "One call waits") {
 		t.Errorf("the approval is not shown:\n%s", text)
 	}
-	if _, res := s.decide("m3xk", "deny", "", nil); res.StatusCode != http.StatusSeeOther {
+	if _, res := s.decide("m3xk", "deny", rightPassphrase, nil); res.StatusCode != http.StatusSeeOther {
 		t.Errorf("a denial is answered %s", res.Status)
 	}
-	if text, res := s.decide("m3xk", "hour", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Nothing waits") {
+	if text, res := s.decide("m3xk", "for", rightPassphrase, nil); res.StatusCode != http.StatusUnprocessableEntity || !strings.Contains(text, "Nothing waits") {
 		t.Errorf("approving a call that was denied is answered %s:\n%s", res.Status, text)
 	}
 }

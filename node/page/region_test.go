@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -15,22 +14,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
-
-// TestApprovalsOfOtherMachines: a server lists the calls that wait, but only the machine that has the command can
-// approve it.
-func TestApprovalsOfOtherMachines(t *testing.T) {
-	check.E2E(t)
-
-	s := newSite(t, func(c *page.Config) { c.Calls, c.Approvals = sample, nil })
-	text := s.get("/approvals", http.StatusOK)
-	ids := regexp.MustCompile(`href="/activity/(r[0-9]+)`).FindStringSubmatch(text)
-	if len(ids) == 0 || !strings.Contains(text, "A call is approved on the machine that has its command") {
-		t.Fatalf("no call waits, or the page does not say where it is approved:\n%s", text)
-	}
-	if text, res := s.decide(ids[1], "once", "", nil); res.StatusCode != http.StatusNotFound {
-		t.Errorf("an approval on a server: %s, want 404\n%s", res.Status, text)
-	}
-}
 
 // TestProofOfACall downloads the proof of a call from its page, and verifies it offline.
 func TestProofOfACall(t *testing.T) {

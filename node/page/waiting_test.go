@@ -1,13 +1,23 @@
 package page_test
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // rightPassphrase is the correct passphrase for [fakeApprovals].
@@ -16,88 +26,110 @@ const rightPassphrase = "correct horse"
 // fakeApprovals keeps waiting calls in memory.
 type fakeApprovals struct {
 	mu    sync.Mutex
-	calls []page.Waiting
+	calls []approver.Call
+}
+
+// waitingCall returns a call of this machine that has asked at some time.
+func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) approver.Call {
+	return approver.Call{ID: id, Local: true, Request: wire.Request{
+		Call:    id,
+		State:   outcome.RequestWaiting,
+		AgentID: agent,
+		Tool:    "Bash",
+		Effects: effects,
+		Asked:   outcome.Time(asked.UnixMilli()),
+		Until:   outcome.Time(asked.Add(24 * time.Hour).UnixMilli()),
+	}}
 }
 
 // newApprovals returns two waiting calls.
 func newApprovals(now time.Time) *fakeApprovals {
-	const day = 24 * time.Hour
-	return &fakeApprovals{calls: []page.Waiting{
+	update := waitingCall("m3xk", "copilot-cli", now.Add(-18*time.Hour),
+		effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"})
+	update.Folder = "~/shop/orders-db"
+	update.Rules = []string{"production-change"}
+	update.Message = "Changes data of production. A person must agree."
+	update.Input = []approver.Argument{
 		{
-			ID:     "m3xk",
-			Digest: "of-m3xk",
-			Agent:  "copilot-cli",
-			Folder: "~/shop/orders-db",
-			Tool:   "Bash",
-			Input: []page.Argument{
-				{
-					Name: "command",
-					Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND",
-				},
-				{Name: "timeout", Text: "60000"},
-			},
-			Effects: []effect.Effect{{Does: "write", What: "data", Where: "remote", Labels: "production"}},
-			Rule:    "production-change",
-			Message: "Changes data of production. A person must agree.",
-			At:      now.Add(-18 * time.Hour),
-			Ends:    now.Add(day - 18*time.Hour),
+			Name: "command",
+			Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND",
 		},
-		{
-			ID:     "k7f2",
-			Digest: "of-k7f2",
-			Agent:  "claude-code",
-			Folder: "~/shop/checkout",
-			Tool:   "Bash",
-			Input: []page.Argument{
-				{Name: "command", Text: "git fetch && git reset --hard origin/main"},
-				{Name: "description", Text: "Start again from a clean copy of main."},
-			},
-			Effects: []effect.Effect{
-				{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
-				{Does: "read", What: "code", Where: "remote"},
-			},
-			Rule:    "uncommitted-work",
-			Message: "Discards work that is not committed. Commit or stash it first.",
-			At:      now.Add(-8 * time.Minute),
-			Ends:    now.Add(day - 8*time.Minute),
-		},
-	}}
+		{Name: "timeout", Text: "60000"},
+	}
+
+	reset := waitingCall("k7f2", "claude-code", now.Add(-8*time.Minute),
+		effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
+		effect.Effect{Does: "read", What: "code", Where: "remote"})
+	reset.Folder = "~/shop/checkout"
+	reset.Rules = []string{"uncommitted-work"}
+	reset.Message = "Discards work that is not committed. Commit or stash it first."
+	reset.Input = []approver.Argument{
+		{Name: "command", Text: "git fetch && git reset --hard origin/main"},
+		{Name: "description", Text: "Start again from a clean copy of main."},
+	}
+
+	return &fakeApprovals{calls: []approver.Call{update, reset}}
 }
 
 // Waiting implements [page.Approvals].
-func (a *fakeApprovals) Waiting(context.Context) ([]page.Waiting, error) {
+func (a *fakeApprovals) Waiting(context.Context) ([]approver.Call, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Clone(a.calls), nil
 }
 
-func (a *fakeApprovals) change(id, digest string, change func(i int)) error {
+// Decide implements [page.Approvals].
+func (a *fakeApprovals) Decide(_ context.Context, call *approver.Call, d approver.Decision, ask approver.Passphrase) error {
+	if passphrase, err := ask(); string(passphrase) != rightPassphrase {
+		return cmp.Or(err, keyfile.ErrPassphrase)
+	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	i := slices.IndexFunc(a.calls, func(w page.Waiting) bool { return w.ID == id })
-	if i < 0 {
-		return page.ErrNotWaiting
+	i := slices.IndexFunc(a.calls, func(c approver.Call) bool { return c.Call == call.Call })
+	a.calls[i].State = outcome.RequestApproved
+	a.calls[i].Once = d.Step == approver.Once
+	if d.Step == approver.Deny {
+		a.calls = slices.Delete(a.calls, i, i+1)
 	}
-	if a.calls[i].Digest != digest {
-		return page.ErrChanged
-	}
-
-	change(i)
 	return nil
 }
 
-// Approve implements [page.Approvals].
-func (a *fakeApprovals) Approve(_ context.Context, id, digest string, d time.Duration, passphrase []byte) error {
-	if string(passphrase) != rightPassphrase {
-		return page.ErrPassphrase
+// The person has read one call. Another one has its ID when the person follows a link, or sends the form.
+func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
+	check.E2E(t)
+
+	swapped := newApprovals(time.Now())
+	seen := swapped.calls[1].Digest()
+	swapped.calls[1].Call = "k7f2-another"
+	s := newSite(t, func(c *page.Config) { c.Approvals = swapped })
+
+	for _, step := range []string{"once", "for", "deny"} {
+		text := s.get("/approvals/k7f2?step="+step+"&digest="+seen, http.StatusOK)
+		if !strings.Contains(text, "has changed") || strings.Contains(text, `name="step"`) {
+			t.Errorf("the link for %s leads to a form for another call:\n%s", step, text)
+		}
+		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "has changed") {
+			t.Errorf("the form for %s decided about another call:\n%s", step, text)
+		}
 	}
-	return a.change(id, digest, func(i int) {
-		a.calls[i].Approved, a.calls[i].Once, a.calls[i].Ends = true, d == 0, time.Now().Add(max(d, time.Hour))
-	})
 }
 
-// Refuse implements [page.Approvals].
-func (a *fakeApprovals) Refuse(_ context.Context, id, digest string) error {
-	return a.change(id, digest, func(i int) { a.calls = slices.Delete(a.calls, i, i+1) })
+func TestAFloodOfCallsFillsOnePage(t *testing.T) {
+	check.E2E(t)
+
+	flood := &fakeApprovals{}
+	for i := range 60 {
+		flood.calls = append(flood.calls, waitingCall(fmt.Sprint("call", i), "bot", time.Now()))
+	}
+
+	s := newSite(t, func(c *page.Config) { c.Approvals = flood })
+	text := s.get("/approvals", http.StatusOK)
+	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "60 approvals wait") {
+		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that counts all", cards)
+	}
+	if !strings.Contains(s.get("/approvals/call59", http.StatusOK), `id="call59"`) {
+		t.Error("the newest call is not shown at its own address")
+	}
 }

@@ -23,6 +23,7 @@ import (
 type browserAccess struct {
 	host, cookie string
 	secret       string // value of the cookie
+	first        string // path of the first page
 	pages        http.Handler
 
 	mu sync.Mutex
@@ -30,17 +31,24 @@ type browserAccess struct {
 	key string
 }
 
-func newAccess(host string, pages http.Handler) *browserAccess {
+func newAccess(host, first string, pages http.Handler) *browserAccess {
 	_, port, _ := strings.Cut(host, ":") // a listener's address always has a port
-	return &browserAccess{host: host, cookie: "bizra-" + port, secret: rand.Text(), pages: pages, key: rand.Text()}
+	return &browserAccess{
+		host:   host,
+		cookie: "bizra-" + port,
+		secret: rand.Text(),
+		first:  first,
+		pages:  pages,
+		key:    rand.Text(),
+	}
 }
 
 func (a *browserAccess) address() string { return "http://" + a.host + "/?key=" + a.key }
 
 // A browser sends a strict cookie only if the request comes from a page of the same site. So the first response is a
 // page that leads to the next one, and not a redirect.
-const entrance = `<!doctype html><title>bizra</title><meta http-equiv="refresh" content="0;url=/activity">` +
-	`<a href="/activity">Continue</a>`
+const entrance = `<!doctype html><title>bizra</title><meta http-equiv="refresh" content="0;url=%[1]s">` +
+	`<a href="%[1]s">Continue</a>`
 
 // ServeHTTP implements [http.Handler].
 func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +65,7 @@ func (a *browserAccess) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("Referrer-Policy", "no-referrer")
-		_, _ = io.WriteString(w, entrance) // an error means that the browser has gone
+		_, _ = fmt.Fprintf(w, entrance, a.first) // an error means that the browser has gone
 	default:
 		http.Error(w, "This address works once, in one browser. Run `bizra ui` again.", http.StatusForbidden)
 	}

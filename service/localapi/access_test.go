@@ -19,7 +19,7 @@ import (
 func TestAccess(t *testing.T) {
 	pages := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "secret") })
 	server := httptest.NewUnstartedServer(nil)
-	a := newAccess(server.Listener.Addr().String(), pages)
+	a := newAccess(server.Listener.Addr().String(), "/activity", pages)
 	server.Config.Handler = a
 	server.Start()
 	defer server.Close()

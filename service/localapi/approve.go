@@ -1,113 +1,54 @@
 package localapi
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
-	"net/http"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/approval"
-	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/store"
 )
 
 const (
-	approveOnceTimeout = time.Hour // time to use an approval for one call
-	approveTimeout     = 30 * time.Second
-	reachTimeout       = 5 * time.Second
+	reachTimeout     = 5 * time.Second
+	submitRetriesMax = 12 // enough for an election
 )
 
-// WaitingCall returns a waiting call by its id, or by the id of a later attempt.
-func WaitingCall(h *govern.Governor, id string) (*approval.Request, error) {
-	w, missing := h.Approvals().WaitingCall(id)
-	if missing == nil {
-		return w, nil
+// RegionDesk returns the desk of a person whose key is in a file. With "" for the path, the desk only lists.
+func RegionDesk(region *client.Client, keyPath string) *approver.Desk {
+	desk := &approver.Desk{Region: region}
+	if keyPath == "" {
+		return desk
 	}
 
-	attempt, err := calllog.Find(h, func(r *store.LogLine) bool { return r.ID == id })
-	if attempt == nil {
-		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approve` lists the waiting calls", missing))
+	// Without the public key, the region cannot select this person's calls. Open reports what is wrong with the file.
+	if public, err := keyfile.PublicKey(keyPath); err == nil {
+		desk.Public = &public
 	}
-	if w, err = h.Approvals().WaitingCall(attempt.Waiting); err != nil {
-		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, format.Shell(id))
-	}
-	return w, nil
+	desk.Open = func(ask approver.Passphrase) (pci.Signer, error) { return OpenApprover(keyPath, ask) }
+	return desk
 }
 
-// Approve signs an approval of a call. If limit is 0, it is valid for the next attempt, otherwise for all attempts
-// within that time. With standing, it also signs that approval, for each agent that this machine has used. Then request
-// may be nil. Approve first checks that the region answers, so that nobody types a passphrase in vain.
-func Approve(
-	ctx context.Context,
-	governor *govern.Governor,
-	request *approval.Request,
-	standing *approval.StandingApproval,
-	limit time.Duration,
-	userAgent string,
-	open func() (pci.Signer, error),
-) error {
-	if request != nil {
-		if err := governor.Approvals().Check(request); err != nil {
-			return err
-		}
-	}
-
-	c := governor.Connect(client.Config{RetriesMax: len(governor.Config.Nodes), UserAgent: userAgent})
-	defer c.Close()
-
-	region, err := reachRegion(ctx, governor, c)
-	if err != nil {
-		return err
-	}
-
-	key, err := open()
-	if err != nil {
-		return err
-	}
-
-	// The time limit begins only now, because open may wait for a passphrase.
-	ctx, cancel := context.WithTimeoutCause(ctx, approveTimeout, fmt.Errorf("it took longer than %v", approveTimeout))
-	defer cancel()
-
-	sign := func(g client.Grant) (approver string, err error) {
-		if err := governor.Outbox().Introduce(ctx, g.AgentID); err != nil {
-			return "", fmt.Errorf("look up the agent in the region: %w", err)
-		}
-		return submitApproval(ctx, c, region, key, g)
-	}
-
-	if standing != nil {
-		if err := governor.Approvals().ApproveStanding(standing, sign); err != nil || request == nil {
-			return err
-		}
-	}
-
-	once := limit == 0
-	if once {
-		limit = approveOnceTimeout
-	}
-
-	until := time.Now().Add(limit)
-	if request.Approver, err = sign(request.Grant(until, once)); err != nil {
-		return err
-	}
-	return governor.Approvals().Approve(request, until, once)
+// HomeDesk is [RegionDesk] for the region of this machine's agents. It shows their calls with unmasked arguments.
+func HomeDesk(home *govern.Governor, keyPath, userAgent string) *approver.Desk {
+	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
+	desk := RegionDesk(home.Connect(quick), keyPath)
+	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
+	desk.Machine = machine{home}
+	return desk
 }
-
-// ArgumentText returns the full text of an input member.
-func ArgumentText(v pci.Value) string { return cmp.Or(v.String(), string(v.AppendCanonical(nil))) }
 
 // OpenApprover opens the key that signs approvals. It calls ask for the passphrase.
 func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
@@ -119,53 +60,123 @@ func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	return key, err
 }
 
-// reachRegion checks that the region of the hooks answers, and returns its name.
-func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
-	defer cancel()
-	policy, err := c.Policy(ctx)
-	op, isNetwork := errors.AsType[*net.OpError](err)
-	if isNetwork && op.Op == "dial" && strings.HasPrefix(h.Nodes()[0], "unix:") {
-		return "", errors.New("the service does not run, so it cannot record the approval: run `bizra up`")
-	}
-	if err != nil {
-		return "", fmt.Errorf("the region does not answer, so it cannot record the approval: "+
-			"`bizra status` says why (%w)", err)
-	}
-	return policy.Region, nil
+// ApproveStanding signs a standing approval for each agent that this machine has used.
+func ApproveStanding(
+	ctx context.Context, home *govern.Governor, standing *approval.StandingApproval, signer *approver.Signer,
+) error {
+	return home.Approvals().ApproveStanding(standing, func(grant client.Grant) (string, error) {
+		if err := home.Outbox().Introduce(ctx, grant.AgentID); err != nil {
+			return "", fmt.Errorf("look up the agent in the region: %w", err)
+		}
+		return signer.ID(), signer.Approve(ctx, grant)
+	})
 }
 
-// submitApproval submits an approval, and returns the agent_id that signed it. It does not wait until the agent's
-// records in the outbox are submitted.
-func submitApproval(
-	ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant,
-) (approver string, err error) {
-	sender := client.Sender{Key: key, AgentID: grant.ApproverID(key.Public())}
-	_, err = c.Agent(ctx, sender.AgentID)
-	unregistered := errors.Is(err, client.ErrNotFound)
-	if unregistered { // in the region of this machine, the approver is the operator
-		sender = client.Operator(key)
+// machine has the copies that a home keeps of its waiting calls. They give arguments, but never a state.
+type machine struct{ home *govern.Governor }
+
+// Complete implements [approver.Machine].
+func (m machine) Complete(ctx context.Context, calls []approver.Call, digits string) []approver.Call {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+
+	for i := range calls {
+		if _, err := m.home.Approvals().WaitingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
+			calls[i].Warning = err.Error()
+		}
 	}
 
-	r, err := c.Approve(ctx, g, sender)
+	for _, kept := range m.home.Approvals().WaitingCalls() {
+		if !strings.HasPrefix(kept.Call, digits) {
+			continue
+		}
 
-	// A team's voter refuses such a key before its state machine does, and would advise a token.
-	problem, answered := errors.AsType[*client.Problem](err)
-	lacksRole := answered && (problem.Status == http.StatusUnauthorized || problem.Status == http.StatusForbidden)
-	refused := lacksRole || (err == nil && r.Code == pci.RejectRoleViolation)
+		// Any agent can ask under the id of a call that it has seen in the ledger.
+		isSame := func(call approver.Call) bool { return call.Call == kept.Call && call.AgentID == kept.AgentID }
+		if i := slices.IndexFunc(calls, isSame); i >= 0 {
+			calls[i] = m.localCall(&calls[i].Request, kept)
+		} else if request := m.unlistedRequest(ctx, kept); request.State != "" {
+			call := m.localCall(&request, kept)
+			call.NotYours = len(request.By) > 0
+			calls = append(calls, call)
+		}
+	}
+	return calls
+}
 
-	switch {
-	case unregistered && refused:
-		return "", fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
-			region)
-	case err != nil:
-		return "", fmt.Errorf("submit the approval: %w", err)
-	case r.Accepted():
-		return sender.AgentID, nil
-	case r.Reason == "approves-another-owner":
-		return "", fmt.Errorf("the approval was %w, because the agent is not registered for your owner: "+
-			"its invitation and that of your laptop must name the same --owner", operate.ErrDenied)
+// unlistedRequest returns the request of a call that is not in the person's inbox. It is empty if the call is over.
+func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wire.Request {
+	request, err := m.home.Approvals().State(ctx, kept)
+	isOnItsWay := request.State == "" && m.home.Approvals().Note(kept).Queued
+	if err == nil && !isOnItsWay {
+		return request
 	}
 
-	return "", fmt.Errorf("the approval was %w: %w", operate.ErrDenied, r.Err())
+	asked, _ := time.Parse(store.TimeForm, kept.At) // it is only shown
+	return wire.Request{
+		Call:    kept.Call,
+		State:   outcome.RequestWaiting,
+		Asked:   outcome.Time(asked.UnixMilli()),
+		Until:   outcome.Time(kept.KeptUntil.UnixMilli()),
+		AgentID: kept.AgentID,
+		Effects: kept.Effects,
+	}
+}
+
+func (m machine) localCall(request *wire.Request, kept *approval.Request) approver.Call {
+	facts, _ := pci.Parse(kept.Context, pci.Limits{BytesMax: approval.ReadableMax}) // most calls have none
+	call := approver.Call{
+		Request: *request,
+		ID:      kept.ID,
+		Folder:  format.Tilde(kept.Folder),
+		Summary: kept.Command(),
+		Input:   approver.Arguments(kept.Input),
+		Context: approver.Arguments(facts),
+		Local:   true,
+	}
+	call.Hidden = false
+	call.Tool = kept.Tool
+
+	// The region does not know the person's own rules.
+	if len(call.Rules) == 0 && kept.Rule != "" {
+		call.Rules = []string{kept.Rule}
+		call.Message = kept.Message
+	}
+	if len(call.Rules) != 1 {
+		return call
+	}
+
+	if _, err := m.home.Approvals().NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion); err == nil {
+		call.Project = kept.RealProject
+	}
+	return call
+}
+
+// Decided implements [approver.Machine].
+func (m machine) Decided(call *approver.Call, signer string, approved bool) {
+	m.home.Approvals().Decided(namedBy(call), signer, approved)
+}
+
+// Withdraw implements [approver.Machine].
+func (m machine) Withdraw(ctx context.Context, call *approver.Call) error {
+	return m.home.Approvals().Withdraw(ctx, namedBy(call))
+}
+
+// namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
+func namedBy(call *approver.Call) *approval.Request {
+	return &approval.Request{ID: call.ID, Call: call.Call, AgentID: call.AgentID}
+}
+
+// ApproveAlways implements [approver.Machine].
+func (m machine) ApproveAlways(ctx context.Context, call *approver.Call, signer *approver.Signer) error {
+	kept, err := m.home.Approvals().WaitingCall(call.Call)
+	if err != nil {
+		return err
+	}
+
+	standing, err := m.home.Approvals().NewStanding(call.Rules[0], call.Project, kept.ToolVersion)
+	if err != nil {
+		return err
+	}
+	return ApproveStanding(ctx, m.home, standing, signer)
 }

@@ -62,7 +62,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 
 	region := h.Connect(client.Config{RetriesMax: -1})
 	t.Cleanup(func() { region.Close() })
-	pages, err := page.New(page.Config{Region: region, Approvals: pageApprovals{home: h}})
+	pages, err := page.New(page.Config{Region: region, Approvals: HomeDesk(h, h.ApproverPath(), "")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,14 +142,14 @@ func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
 	}
 }
 
-// "End now" and `bizra approve --deny` delete only a file. The region's approval stays valid.
+// The agent puts its file back after "End now".
 func TestSecurityEndedApprovalStaysEnded(t *testing.T) {
 	check.E2E(t)
 
 	d := newApprovalDesk(t)
 	const input = `{"command":"npm publish"}`
 	_, id := d.call("Bash", input)
-	d.submit(id, d.get("/approvals/"+id+"?step=hour"))
+	d.submit(id, d.get("/approvals/"+id+"?step=for"))
 	if runs, _ := d.call("Bash", input); !runs {
 		t.Fatal("the test does not test: the approved call does not run")
 	}
@@ -194,38 +194,22 @@ func (d *approvalDesk) edit(id, pattern, with string) {
 	}
 }
 
-func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
+func TestAnEditedCallCannotBeApproved(t *testing.T) {
 	check.E2E(t)
 
 	d := newApprovalDesk(t)
-	_, seen := d.call("Bash", `{"command":"git reset --hard"}`)
-	links := regexp.MustCompile(`href="(/approvals/\w+\?[^"]*)"`).FindAllStringSubmatch(d.get("/approvals"), -1)
-	if len(links) != 3 {
-		t.Fatalf("the links are %q, want one for each of three decisions", links)
-	}
+	const input = `{"command":"npm publish"}`
+	_, id := d.call("Bash", input)
+	form := d.get("/approvals/" + id + "?step=once")
 
-	forms := []string{`<input type="hidden" name="step" value="once">`} // without a digest
-	for _, link := range links {
-		forms = append(forms, d.get(html.UnescapeString(link[1])))
-	}
-
-	_, unseen := d.call("Bash", `{"command":"npm publish"}`)
-	d.move(d.file(unseen), d.file(seen))
-	for _, link := range links {
-		if text := d.get(html.UnescapeString(link[1])); !strings.Contains(text, "has changed") || strings.Contains(text, `name="step"`) {
-			t.Errorf("%s leads to a form for another call:\n%s", link[1], text)
-		}
-	}
-
-	for i, form := range forms {
-		if text := d.submit(seen, form); !strings.Contains(text, "has changed") {
-			t.Errorf("form %d decided about another call:\n%s", i, text)
-		}
-	}
-
-	d.edit(seen, "npm publish", "git status")
-	if text := d.get("/approvals/" + seen + "?step=once"); !strings.Contains(text, "do not approve it") || strings.Contains(text, `name="passphrase"`) {
+	d.edit(id, "npm publish", "git status")
+	if text := d.get("/approvals/" + id + "?step=once"); !strings.Contains(text, "do not approve it") || strings.Contains(text, `name="passphrase"`) {
 		t.Errorf("the page offers to approve a call that was edited:\n%s", text)
+	}
+
+	d.submit(id, form)
+	if runs, _ := d.call("Bash", input); runs {
+		t.Error("a form approved a call that was edited")
 	}
 }
 
@@ -236,7 +220,7 @@ func TestApprovalCoversEveryArgument(t *testing.T) {
 	d := newApprovalDesk(t)
 	const tool, input = "mcp__stripe__create_refund", `{"command":"refund","description":%q}`
 	_, id := d.call(tool, fmt.Sprintf(input, "one"))
-	d.submit(id, d.get("/approvals/"+id+"?step=hour"))
+	d.submit(id, d.get("/approvals/"+id+"?step=for"))
 	for description, want := range map[string]bool{"one": true, "another": false} {
 		if runs, _ := d.call(tool, fmt.Sprintf(input, description)); runs != want {
 			t.Errorf("with the description %q, the call runs: %v", description, runs)
@@ -249,14 +233,14 @@ func TestApprovalCoversEveryArgument(t *testing.T) {
 	}
 }
 
-// The agent makes an approved call look as if it waited, or the region is down when the person ends the approval.
+// The agent deletes the copy of an approved call, or the region is down when the person ends the approval.
 func TestApprovalEndsInTheRegion(t *testing.T) {
 	check.E2E(t)
 
 	const input = `{"command":"npm publish"}`
 	for name, end := range map[string]func(t *testing.T, d *approvalDesk, id string){
 		"the file hides it": func(_ *testing.T, d *approvalDesk, id string) {
-			d.edit(id, `"until":`, `"hidden":`)
+			d.move(d.file(id), d.file(id)+".hidden")
 			d.submit(id, d.get("/approvals/"+id+"?step=deny"))
 		},
 		"the region is down": func(t *testing.T, d *approvalDesk, id string) {
@@ -264,7 +248,7 @@ func TestApprovalEndsInTheRegion(t *testing.T) {
 			if err := d.node.Down(); err != nil {
 				t.Fatal(err)
 			}
-			if text := d.submit(id, shown); !strings.Contains(text, "has not ended in the region") {
+			if text := d.submit(id, shown); !strings.Contains(text, "is not withdrawn in the region") {
 				t.Errorf("the page does not say that the approval lasts:\n%s", text)
 			}
 			if err := d.node.Up(t.Context()); err != nil {
@@ -278,7 +262,7 @@ func TestApprovalEndsInTheRegion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newApprovalDesk(t)
 			_, id := d.call("Bash", input)
-			d.submit(id, d.get("/approvals/"+id+"?step=hour"))
+			d.submit(id, d.get("/approvals/"+id+"?step=for"))
 			kept, err := os.ReadFile(d.file(id))
 			if runs, _ := d.call("Bash", input); err != nil || !runs {
 				t.Fatalf("the approved call does not run (%v)", err)

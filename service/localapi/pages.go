@@ -32,7 +32,6 @@ func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 	cfg := page.Config{
 		Region:      g.Connect(region),
 		Calls:       checkedCalls{calls},
-		Approvals:   pageApprovals{g, region.UserAgent},
 		OwnRules:    func() []effect.Rule { return personRules(g) },
 		Backends:    backendsOf(g),
 		Memories:    memory.OfPerson(g, ""),
@@ -88,8 +87,8 @@ func backendsOf(g *govern.Governor) func(context.Context) ([]page.Backend, error
 }
 
 // ServePages serves pages on a port of 127.0.0.1 until the context ends. It calls offer with an address that admits one
-// browser.
-func ServePages(ctx context.Context, cfg page.Config, port string, offer func(address string) error) error {
+// browser, and leads it to the path first.
+func ServePages(ctx context.Context, cfg page.Config, port, first string, offer func(address string) error) error {
 	pages, err := page.New(cfg)
 	if err != nil {
 		return err
@@ -100,7 +99,7 @@ func ServePages(ctx context.Context, cfg page.Config, port string, offer func(ad
 		return fmt.Errorf("serve the pages: %w", err)
 	}
 
-	a := newAccess(l.Addr().String(), pages)
+	a := newAccess(l.Addr().String(), first, pages)
 	if err := offer(a.address()); err != nil {
 		return errors.Join(err, l.Close())
 	}

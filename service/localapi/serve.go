@@ -1,5 +1,5 @@
 // Package localapi serves the user of this machine: queries about calls on the service's socket, the pages of `bizra
-// open`, and approvals of calls that wait.
+// ui`, and approvals of calls that wait.
 //
 // Only programs of the same user, and of root, can connect. It decides about no call: package govern does that.
 package localapi

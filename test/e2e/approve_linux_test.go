@@ -205,8 +205,19 @@ func TestApprove(t *testing.T) {
 			t.Errorf("within an hour after its approval, %s is denied", publish)
 		}
 	}
-	if out := u.must("approve", id, "--deny"); !strings.HasPrefix(out, "denied: "+publish) || u.passes(publish) {
-		t.Errorf("after `bizra approve --deny`, which prints %q, the call passes", out)
+	if out := u.must("approve", id, "--end"); !strings.HasPrefix(out, "ended: "+publish) {
+		t.Errorf("`bizra approve --end` prints %q", out)
+	}
+
+	id = u.waits(publish)
+	if screen, code := u.terminal([][2]string{{asked, passphrase}}, "approve", id, "--deny", "--reason", "Not on a Friday"); code != 0 {
+		t.Errorf("a rejection: exit %d, the screen:\n%s", code, screen)
+	}
+	if answer := u.event("PreToolUse", rand.Text(), publish); !strings.Contains(answer, "Not on a Friday") {
+		t.Errorf("after its rejection, the call is answered %s, want the reason", answer)
+	}
+	if _, stderr, code := u.run("approve", id); code != 1 || !strings.Contains(stderr, "final") {
+		t.Errorf("approving a rejected call: exit %d, %s; want 1 and that it is final", code, stderr)
 	}
 }
 
@@ -248,8 +259,8 @@ func TestApproveInTheBrowser(t *testing.T) {
 			false,
 		},
 		{"a call that does not wait", "zzzz", "once", passphrase, http.StatusUnprocessableEntity, "", false},
-		{"an approval for an hour", id, "hour", passphrase, http.StatusOK, "Approved for a time", true},
-		{"the end of the approval", id, "deny", "", http.StatusOK, "Nothing waits for a person.", false},
+		{"an approval for an hour", id, "for", passphrase, http.StatusOK, "Approved for a time", true},
+		{"the end of the approval", id, "end", "", http.StatusOK, "Nothing waits for a person.", false},
 	} {
 		_, shown := b.read(b.Get(b.pages + "/approvals/" + id + "?step=" + c.step))
 		_, digest, _ := strings.Cut(shown, `name="digest" value="`)

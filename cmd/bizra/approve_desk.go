@@ -1,0 +1,91 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/localapi"
+	"github.com/bizra/bizra/service/userdir"
+)
+
+// deskOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
+type deskOptions struct {
+	clientOptions
+
+	keyFile string
+
+	// These are set when a desk is made.
+	homeKey, regionKey string
+	loginRole          grant.Role // "" unless regionKey is that of a login
+}
+
+func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
+	opts.addNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.keyFile, "key", "",
+		"`file` of the approver's key (default: that of this machine, or of your login)")
+}
+
+// desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
+// this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
+func (opts *deskOptions) desks(cmd *cobra.Command) (desks approver.Desks, _ error) {
+	wantsRegion := opts.wantsRegion()
+	if opts.nodeOption() == "" || !wantsRegion {
+		switch gov, err := userdir.OpenGovernor(); {
+		case err == nil:
+			desks = append(desks, opts.homeDesk(gov))
+		case !wantsRegion || !errors.Is(err, userdir.ErrNotSetUp):
+			return nil, err
+		}
+	}
+	if !wantsRegion {
+		return desks, nil
+	}
+
+	region, err := opts.dial(cmd, readRetriesMax)
+	if err != nil {
+		return nil, err
+	}
+	desk, err := opts.regionDesk(cmd, region)
+	return append(desks, desk), err
+}
+
+func (opts *deskOptions) homeDesk(gov *govern.Governor) *approver.Desk {
+	opts.homeKey = cmp.Or(opts.keyFile, gov.ApproverPath())
+	return localapi.HomeDesk(gov, opts.homeKey, userAgent())
+}
+
+// regionDesk returns the desk for a login or a node. Without a key, it only lists.
+func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*approver.Desk, error) {
+	mine, err := loginOf(cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	opts.regionKey = opts.keyFile
+	if opts.keyFile == "" && mine != nil {
+		_, opts.regionKey = mine.SecondKey()
+		opts.loginRole = grant.Role(mine.Role)
+	}
+
+	desk := localapi.RegionDesk(region, opts.regionKey)
+	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
+	desk.Sender, err = opts.dial(cmd, submitRetriesMax)
+	return desk, err
+}
+
+func (opts *deskOptions) passphraseFor(desk *approver.Desk) approver.Passphrase {
+	switch {
+	case desk.Machine != nil:
+		return passphraseOf(opts.homeKey)
+	case opts.loginRole == "":
+		return passphraseOf(opts.regionKey)
+	default:
+		return func() ([]byte, error) { return loginPassphrase(string(opts.loginRole)) }
+	}
+}
