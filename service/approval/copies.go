@@ -111,7 +111,8 @@ func (m *Manager) check(req *Request, id string) error {
 
 	m.Identify(req)
 	if err != nil || !strings.HasPrefix(req.Call, id) {
-		return fmt.Errorf("the call %s %w, and find out who changed %s", wire.ShortID(id), ErrChanged, m.WaitingPath(id))
+		return fmt.Errorf("the call %s %w, and find out who changed %s",
+			wire.ShortID(id), ErrChanged, m.WaitingPath(id))
 	}
 
 	// The id does not cover these fields.

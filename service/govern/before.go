@@ -32,7 +32,7 @@ type attempt struct {
 //
 // A call that waits for a person is recorded once, however often and under whatever ids it is repeated.
 //
-// A repeat of any other call, with the same id and input, gets the same answer and is not recorded again. If the answer has
+// Any other repeat, with the same id and input, gets the same answer and is not recorded again. If the answer has
 // changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
 // once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
 // that is asked about again after it was recorded may run again, and is recorded again.

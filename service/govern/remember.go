@@ -67,14 +67,15 @@ func (m *MemoryAttempt) MustWait() bool {
 	}
 
 	// A team must be able to read the text. The region refuses the note, and keeps it as the request.
-	forTeam := slices.ContainsFunc(m.att.ruled.Asking, func(rule *effect.Rule) bool { return rule.ApproverTeam() != "" })
-	return m.att.ruled.Verdict == effect.Ask && !forTeam
+	asksTeam := func(rule *effect.Rule) bool { return rule.ApproverTeam() != "" }
+	return m.att.ruled.Verdict == effect.Ask && !slices.ContainsFunc(m.att.ruled.Asking, asksTeam)
 }
 
 // Wait makes the note wait for a person, and returns the id for `bizra approve`. The error says why it cannot wait, for
 // example because it was rejected.
 func (m *MemoryAttempt) Wait(ctx context.Context) (id string, err error) {
-	governor, att := m.governor, m.att
+	governor := m.governor
+	att := m.att
 	if err := governor.Approvals().SetMemoryWaits(ctx, att.request, true); err != nil {
 		return "", err
 	}

@@ -264,7 +264,7 @@ func (j *RuleDecision) longestWait() time.Duration {
 	return time.Duration(millis) * time.Millisecond
 }
 
-// endWait withdraws the request of a call that runs without its approval. Otherwise a person would approve a second run.
+// endWait withdraws the request of a call that runs without its approval, so that nobody approves a second run.
 func (g *Governor) endWait(ctx context.Context, att *attempt) {
 	if att.known.State == outcome.RequestWaiting {
 		_ = g.Approvals().EndRequest(ctx, att.request) // it expires in any case

@@ -146,7 +146,7 @@ func (s *Settings) Keyed(domain, text string) string {
 	return hex.EncodeToString(mac(s.secret, []byte("bizra-hook-"+domain+":"+text)))
 }
 
-// CallSalt returns a keyed digest of a call. The replicas of a container get the same one, and nobody else can guess it.
+// CallSalt returns a keyed digest of a call. The replicas of a container get the same, and nobody else can guess it.
 func (s *Settings) CallSalt(call []byte) [32]byte {
 	key := s.secret
 	if len(s.shared.callKey) > 0 {

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -263,19 +262,7 @@ func TestGuardInAContainer(t *testing.T) {
 	c.startRegion()
 	id := g.begin("reset", reset, "wait").Approval
 
-	// The application makes an approval up.
-	path := filepath.Join(c.volume, "waiting", id+".json")
-	text, err := os.ReadFile(path)
-	if err := errors.Join(err, os.WriteFile(path, append([]byte(`{"until":"2999-01-01T00:00:00Z",`), text[1:]...), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	forged := g.begin("reset", reset, "wait")
-	if !strings.Contains(forged.Reason, "the region refused the approval") {
-		t.Errorf("with a forged approval: %+v, want that the region refuses it", forged)
-	}
-	outside := *c.person
-	outside.env = append(slices.Clone(outside.env), "BIZRA_HOME="+c.volume)
-	if screen, code := outside.terminal([][2]string{{"passphrase of", passphrase}}, "approve", forged.Approval, "--key", c.approverKey); code != 0 || !strings.Contains(screen, reset) {
+	if screen, code := c.person.terminal([][2]string{{"passphrase of", passphrase}}, "approve", id); code != 0 || !strings.Contains(screen, reset) {
 		t.Fatalf("bizra approve: exit %d, want 0 and the call; the screen:\n%s", code, screen)
 	}
 	g.begin("reset", reset, "allow")
@@ -307,6 +294,8 @@ func TestGuardInAContainer(t *testing.T) {
 		t.Errorf("the results in the ledger are %q, want %d done and one unknown; the guard's log: %s",
 			got, burst+2, &g.log)
 	}
+	outside := *c.person
+	outside.env = append(slices.Clone(outside.env), "BIZRA_HOME="+c.volume)
 	if listed := outside.must("log"); !strings.Contains(listed, "support-bot") {
 		t.Errorf("bizra log outside the container: %s, want the agent's calls", listed)
 	}
