@@ -20,7 +20,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
@@ -284,12 +283,14 @@ func TestARejectionIsFinal(t *testing.T) {
 }
 
 func TestARequestExpires(t *testing.T) {
-	att := &attempt{}
-	att.request = &approval.Request{Call: "a"}
-	att.known.State = outcome.RequestExpired
-	if why := att.whyHopeless(); !strings.Contains(why, "in time") {
-		t.Errorf("an expired request is answered with %q, want a denial", why)
-	}
+	desk := deskWith(t, `{name: soon, ask: {tool: refund}, within: 1s}`)
+	home := desk.replica()
+
+	id := wantWait(t, home, refundOf(t, 900), "")
+	check.Eventually(t, check.Patience, "the request expires", func() bool {
+		return desk.request(home, id).State == outcome.RequestExpired
+	})
+	wantFinalDenial(t, home, refundOf(t, 900), "Nobody approved this call in time")
 }
 
 func TestACallWaitsForItsRegion(t *testing.T) {

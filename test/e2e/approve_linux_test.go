@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -226,6 +227,13 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	const text = "Deploy only on weekdays."
 	u := upWithApprover(t)
 	add := []string{"memory", "add", text, "--scope", "team:shop"}
+	_, advice, _ := u.run(add...)
+	join := regexp.MustCompile("`bizra (agent teams .*)`").FindStringSubmatch(advice)
+	if join == nil {
+		t.Fatalf("outside of the team: %q, want a command that helps", advice)
+	}
+	u.signs(strings.Fields(join[1])...)
+
 	if screen, code := u.terminal([][2]string{{"passphrase of", "wrong horse"}}, add...); code != 1 || !strings.Contains(screen, "the passphrase is wrong") {
 		t.Errorf("with a wrong passphrase: exit %d, want 1; the screen:\n%s", code, screen)
 	}

@@ -203,8 +203,7 @@ type container struct {
 	voter       *Node
 	app, person *user
 	command     []string // starts the guard
-	approverKey string
-	volume      string // as the person sees it
+	volume      string   // as the person sees it
 }
 
 // newContainer follows docs/reference/guard-protocol.md. The region is down afterward.
@@ -219,7 +218,6 @@ func newContainer(t *testing.T) *container {
 		command: []string{built.guard},
 	}
 
-	c.approverKey = filepath.Join(c.person.home, ".bizra", "approver.key")
 	c.person.signs("up", "--team", laptopLine(r, c.voter, "ada", "--owner", "shop"))
 	operateAt(r, c.voter, "access", "accept", "ada.approver", "--yes")
 

@@ -248,6 +248,40 @@ def test_an_agent_cli_with_hooks_needs_one_approval(gateway: str, tmp_path: Path
     assert [call["decision"] for call in calls] == ["asked", "approved", "waiting"]
 
 
+GOVERNED_AGENT = """
+import sys
+import bizra
+from bizra.langchain import Govern
+from langchain.agents import create_agent
+from langchain_openai import ChatOpenAI
+
+@bizra.tool
+def Bash(command: str, timeout: int = 5) -> str:
+    "Runs a command."
+    print("ran")
+    return "ok"
+
+create_agent(ChatOpenAI(model="stand-in"), [Bash], middleware=[Govern()]).invoke({"messages": sys.argv[1]})
+"""
+
+
+def test_an_sdk_behind_the_gateway_needs_one_approval(gateway: str, tmp_path: Path) -> None:
+    env = os.environ | variables(gateway, "governed", tmp_path) | {"PYTHONPATH": str(HERE.parents[1] / "sdk/python/src")}
+    command = "git reset --hard HEAD~7"
+
+    def run(times: int) -> tuple[int, list[Any]]:
+        program = [sys.executable, "-c", GOVERNED_AGENT, f"RUN[{command}]" * times]
+        output = subprocess.check_output(program, env=env, cwd=tmp_path, text=True)
+        calls = [json.loads(line) for line in bizra("log", "--json").splitlines()]
+        return output.count("ran"), [call for call in calls if call.get("command") == command]
+
+    _, [waiting] = run(1)
+    subprocess.run(["sign-approval", waiting["approve"]], check=True)
+    runs, calls = run(2)
+    assert runs == 1
+    assert [(call["decision"], call.get("result")) for call in calls[1:]] == [("approved", "done"), ("waiting", None)]
+
+
 def test_a_remedy_reaches_the_model_in_a_later_session(gateway: str, tmp_path: Path) -> None:
     env = variables(gateway, "learning-cli", tmp_path) | {"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
     options = claude.ClaudeAgentOptions(env=env, cwd=tmp_path, model="stand-in", allowed_tools=["Bash"], setting_sources=["user"])

@@ -1,6 +1,7 @@
 // Check and record the tool calls of an agent. This package has no rules: a child process, bizra-guard, judges each call.
+import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
-import { begin, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, type Call, type Declaration } from "./guard.js";
 
 export { ApprovalRequired, Denied, close, configure, session, type Declaration, type Settings } from "./guard.js";
 
@@ -8,20 +9,37 @@ type Guarded<Result> = 0 extends 1 & Result ? Promise<any>
   : [Result] extends [AsyncGenerator<infer Item, infer Last, infer Sent> | Generator<infer Item, infer Last, infer Sent>] ? AsyncGenerator<Item, Last, Sent>
   : Promise<Awaited<Result>>;
 
+const pauseMin = 500, pauseMax = 3000; // milliseconds between two questions to the region
+
+async function whenApproved(attempt: () => Promise<Call>, wait: number): Promise<Call> {
+  const deadline = performance.now() + wait;
+  for (let pause = pauseMin; ; pause = Math.min(pause * 1.2, pauseMax)) {
+    try {
+      return await attempt();
+    } catch (error) {
+      const left = deadline - performance.now();
+      if (!(error instanceof ApprovalRequired && left > 0)) throw error;
+      if (pause === pauseMin) process.emitWarning(error.message, "BizraWarning");
+      await sleep(Math.min(pause, left));
+    }
+  }
+}
+
 /**
  * Returns an asynchronous function that runs `fn` only if the guard allows the call, and records the outcome.
  * Otherwise it throws Denied or ApprovalRequired. A generator is judged when its first value is requested.
+ * With `wait`, a call that needs a person waits for up to that many milliseconds.
  *
  * The guard reads the names of arguments, so give `fn` one object. Other arguments are named by position: "0", "1" and so on.
  */
 export function tool<Args extends unknown[], Result>(
   fn: (...args: Args) => Result,
-  { name = fn.name, ...declaration }: Declaration & { name?: string } = {},
+  { name = fn.name, wait = 0, ...declaration }: Declaration & { name?: string; wait?: number } = {},
 ): (...args: Args) => Guarded<Result> {
   if (!name) throw new TypeError('The function has no name. Give it one: tool(fn, { name: "refund" }).');
   async function call(this: unknown, ...args: Args) {
     const input = args.length === 1 && typeof args[0] === "object" && !Array.isArray(args[0]) && !ArrayBuffer.isView(args[0]) ? args[0] : { ...args };
-    return (await begin(name, input, declaration)).run(input, () => fn.apply(this, args));
+    return (await whenApproved(() => begin(name, input, declaration), wait)).run(input, () => fn.apply(this, args));
   }
   async function* stream(this: unknown, ...args: Args) {
     return yield* (await call.apply(this, args)) as AsyncGenerator;

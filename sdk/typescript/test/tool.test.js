@@ -21,6 +21,16 @@ test("a small refund runs, and a large one runs once after a person has signed",
   assert.deepEqual(ran, [40, 900]);
 });
 
+test("a call waits for a person, and the waiting is recorded once", async () => {
+  const refund = (wait) => tool(({ amount }) => amount, { name: "refund", wait, ...payment })({ amount: 900 });
+  const error = await refund(50).catch((e) => e);
+  assert.ok(error instanceof ApprovalRequired, error);
+  const waiting = refund(600_000);
+  await sign(error.approval);
+  assert.equal(await waiting, 900);
+  assert.deepEqual((await records()).map((r) => r.result), [undefined, "done"]);
+});
+
 test("a tool keeps its this, its name and its exception, and is recorded in its session", async () => {
   const fault = new RangeError("no such order");
   const shop = { price: 7, getPrice: tool(function getPrice(n) { return n * this.price; }) };

@@ -16,6 +16,7 @@ from ._guard import Message
 F = TypeVar("F", bound=Callable[..., Any])
 
 POLL_SECONDS = 0.5
+POLL_SECONDS_MAX = 3.0  # the pause grows, because each attempt asks the region
 ITEMS_MAX = 1000  # the record of a generator has its last items
 # Frameworks pass these to a tool. They are not the model's arguments, and they differ in each run.
 CONTEXTS = {"RunContext", "RunContextWrapper", "ToolContext", "ToolRuntime"}
@@ -81,9 +82,11 @@ class Gate:
         """Yields the seconds to sleep before each further attempt."""
         deadline = time.monotonic() + self.wait
         if self.wait and isinstance(call.denial, ApprovalRequired):
-            log.warning("%s waits until a person runs: bizra approve %s", self.name, call.denial.approval)
+            log.warning("%s waits: %s", self.name, call.denial.reason)
+        pause = POLL_SECONDS
         while isinstance(call.denial, ApprovalRequired) and (left := deadline - time.monotonic()) > 0:
-            yield min(left, POLL_SECONDS)
+            yield min(left, pause)
+            pause = min(pause * 1.2, POLL_SECONDS_MAX)
 
     def _admit(self, call: Call | None) -> contextlib.AbstractContextManager[Call]:
         asyncio = sys.modules.get("asyncio")
