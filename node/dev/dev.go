@@ -130,7 +130,9 @@ func Start(ctx context.Context, cfg Config) (*Federation, error) {
 
 // start starts a federation and its children. parent has the URLs of the parent's region, if there is one.
 func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*Federation, error) {
-	f := &Federation{Config: cfg, clients: map[string]*client.Client{}, visitors: map[string]*visitor{}}
+	f := &Federation{Config: cfg, clients: map[string]*client.Client{}}
+	f.visitors = map[string]*visitor{}
+
 	err := f.startNodes(ctx, plan, parent)
 	if err == nil {
 		err = node.AwaitReady(ctx, f.Nodes...)

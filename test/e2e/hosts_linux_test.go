@@ -245,7 +245,9 @@ type hostWindow struct {
 	read   int // bytes of screen that earlier lines of the guide have matched
 }
 
-var passphrasePrompt = regexp.MustCompile(`(?i)(passphrase|repeat it)[^\n]*: $`)
+const hostsPassphrase = "correct horse battery staple"
+
+var passphrasePrompt = regexp.MustCompile(`(?i)(passphrase|repeat it|\nagain)[^\n]*: $`)
 
 // Write receives the command's output.
 func (w *hostWindow) Write(output []byte) (int, error) {
@@ -254,7 +256,7 @@ func (w *hostWindow) Write(output []byte) (int, error) {
 
 	w.screen += strings.ReplaceAll(string(output), "\r", "")
 	if passphrasePrompt.MatchString(w.screen) {
-		fmt.Fprintln(w.keyboard, "correct horse battery staple")
+		fmt.Fprintln(w.keyboard, hostsPassphrase)
 	}
 	return len(output), nil
 }

@@ -28,6 +28,12 @@ const browserTimeout = 10 * time.Minute
 // and act does it.
 func browse(t *testing.T, task map[string]any, act func(cue string)) {
 	t.Helper()
+	browseWith(t, "node", task, act)
+}
+
+// browseWith is browse with the path of Node.js, which may start it on another host.
+func browseWith(t *testing.T, nodeJS string, task map[string]any, act func(cue string)) {
+	t.Helper()
 	chromium, err := exec.LookPath("chromium")
 	if err != nil {
 		chromium, err = exec.LookPath("google-chrome")
@@ -46,7 +52,7 @@ func browse(t *testing.T, task map[string]any, act func(cue string)) {
 	defer cancel()
 
 	var faults strings.Builder
-	script := exec.CommandContext(ctx, "node", "../../bin/browser/pages.js", string(text))
+	script := exec.CommandContext(ctx, nodeJS, "../../bin/browser/pages.js", string(text))
 	script.Stderr = &faults
 	script.Cancel = func() error { return script.Process.Signal(os.Interrupt) } // so that it closes the browser
 	cues, err := script.StdoutPipe()
@@ -102,6 +108,20 @@ func TestPagesOfALaptop(t *testing.T) {
 	if answer := u.event("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {
 		t.Errorf("after the approval in the browser, %s is answered %s", waits, answer)
 	}
+}
+
+// TestPagesOfAnApprover: a person with nothing but a login approves a container's refund, on a host of their own.
+func TestPagesOfAnApprover(t *testing.T) {
+	followApprovalsGuide(t, func(tour *hostsTour, approve hostStep) {
+		ui := tour.start(hostStep{host: approve.host, command: "bizra ui --port 8000"})
+		tour.expect(ui, "Open http://127.0.0.1:8000/?key=0000…")
+
+		browseWith(t, tour.network.Host(approve.host).Program("node"), map[string]any{
+			"task":       "approver",
+			"address":    "http://127.0.0.1:8000/?key=" + tour.pasted["0000…"],
+			"passphrase": hostsPassphrase,
+		}, nil)
+	})
 }
 
 // TestPagesOfAFederation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node

@@ -1,8 +1,8 @@
 // Package approver is a person's side of approvals: it lists the calls that wait in a region, and signs decisions about
 // them. `bizra approve` and the page Approvals both use it.
 //
-// It approves only a call whose arguments it could show, and whose id is the digest of these arguments. It keeps neither
-// a passphrase nor an open key. It does not decide who may approve: the region does, and checks that again at each use.
+// It approves only a call whose arguments it could show, and whose id is the digest of these arguments. It keeps
+// neither a passphrase nor an open key. It does not decide who may approve: the region does, also at each use.
 package approver
 
 import (

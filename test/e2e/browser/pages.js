@@ -113,7 +113,33 @@ async function files(page) {
   await until(page, '#verdict', '2, not checked')
 }
 
+// approveOnce approves the first call that waits, after a wrong passphrase.
+async function approveOnce(page) {
+  for (const passphrase of ['wrong words', task.passphrase]) {
+    if (!await page.$('.step')) await Promise.all([page.waitForNavigation(), page.click('.decide a[href$="step=once"]')])
+    await page.type('[name=passphrase]', passphrase)
+    await Promise.all([page.waitForNavigation(), page.click('.step button')])
+    if (passphrase !== task.passphrase) await until(page, '[role=alert]', 'The passphrase is wrong')
+  }
+  await until(page, 'h2', 'Approved, and not run yet')
+}
+
 const tasks = {
+  // Somebody in finance reads a refund of a container, and signs it.
+  async approver() {
+    const page = await open(task.address)
+    for (const words of ['support-bot of shop', '900', 'A-1042', 'team finance']) await until(page, '.ask', words)
+    check(await text(page, '#waits') === '1 approval waits', 'the badge does not count the call')
+    check(!await page.$('a[href$="step=for"]'), 'the page offers to approve a call of a team for an hour')
+    await accessible(page, 'a refund')
+    await picture(page, 'refund')
+
+    await Promise.all([page.waitForNavigation(), page.locator('a[href$="step=deny"]').click()])
+    await accessible(page, 'a rejection')
+    await Promise.all([page.waitForNavigation(), page.locator('.step a').click()])
+    await approveOnce(page)
+  },
+
   // A developer looks for what was denied, walks through a session and approves a call.
   async laptop() {
     const page = await open(task.address)
@@ -157,13 +183,7 @@ const tasks = {
     await page.click('.tabs a[href="/approvals"]')
     await page.waitForSelector('.ask')
     await accessible(page, 'approvals')
-    for (const passphrase of ['wrong words', task.passphrase]) {
-      if (!await page.$('.step')) await Promise.all([page.waitForNavigation(), page.click('.decide a[href$="step=once"]')])
-      await page.type('[name=passphrase]', passphrase)
-      await Promise.all([page.waitForNavigation(), page.click('.step button')])
-      if (passphrase !== task.passphrase) await until(page, '[role=alert]', 'The passphrase is wrong')
-    }
-    await until(page, 'h2', 'Approved, and not run yet')
+    await approveOnce(page)
     await page.goto(new URL('/governance', page.url()).href)
     await accessible(page, 'governance')
 

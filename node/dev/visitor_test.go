@@ -1,0 +1,75 @@
+package dev
+
+import (
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestOnlyTheDemoLetsAVisitorDecide sends the same forms to a node with example agents and to one without.
+func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
+	check.E2E(t)
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	read := func(res *http.Response, err error) string {
+		t.Helper()
+		must(err)
+		defer res.Body.Close()
+		body, err := io.ReadAll(res.Body)
+		must(err)
+		return string(body)
+	}
+
+	for _, isDemo := range []bool{true, false} {
+		dir := t.TempDir()
+		doc, err := Open(dir, 1, 1)
+		must(err)
+		f, err := Start(t.Context(), Config{Dir: dir, Document: doc, HTTP: "127.0.0.1:0", Visitors: isDemo, Log: slog.New(slog.DiscardHandler)})
+		must(err)
+		t.Cleanup(func() { _ = f.Close() })
+		must(f.addExampleRules(t.Context(), "a"))
+
+		// The agents make only the calls that ask.
+		work := func() []approver.Call {
+			for _, e := range examples() {
+				e.steps = slices.DeleteFunc(e.steps, func(s step) bool { return !s.asks })
+				agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
+				must(err)
+				must(e.runSession(t.Context(), f.clients["a"], agent, func(step, error) error { return nil }))
+			}
+
+			calls, err := (&approver.Desk{Region: f.clients["a"]}).Waiting(t.Context())
+			must(err)
+			return calls
+		}
+
+		calls := work()
+		address := f.Nodes[0].HTTPAddress() + "/approvals"
+		shown := read(http.Get(address))
+		for words, want := range map[string]bool{
+			"2 approvals wait": true, "git reset --hard": true, ">900<": true, "Approve once": isDemo, "has no key": !isDemo,
+		} {
+			if strings.Contains(shown, words) != want {
+				t.Errorf("demo %v: the page has %q: %v, want %v\n%s", isDemo, words, !want, want, shown)
+			}
+		}
+
+		for _, call := range calls {
+			shown = read(http.PostForm(address+"/"+call.ID, url.Values{"step": {"once"}, "digest": {call.Digest()}}))
+		}
+		if left := work(); (len(left) == 0) != isDemo {
+			t.Errorf("demo %v: %d calls have not run after a visitor's approvals\n%s", isDemo, len(left), shown)
+		}
+	}
+}
