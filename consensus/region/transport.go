@@ -279,7 +279,9 @@ func (t *transport) AppendEntries(
 // bytesOf returns the size of a request's entries.
 func bytesOf(request *raft.AppendEntriesRequest) (size int64) {
 	for _, entry := range request.Entries {
-		size += int64(len(entry.Data) + len(entry.Extensions))
+		if entry != nil { // the receiver refuses a request that lacks one
+			size += int64(len(entry.Data) + len(entry.Extensions))
+		}
 	}
 	return size
 }

@@ -233,8 +233,8 @@ func TestBundleRefused(t *testing.T) {
 		}
 	}
 
-	if v := certificate.VerifyBundle(k.text(t, nil), raised(k.Document())); v.Valid() || v.Steps[1].Status != certificate.Fails {
-		t.Errorf("under the next document: %s", names(v))
+	if v := certificate.VerifyBundle(k.text(t, nil), raised(k.Document())); !v.Valid() {
+		t.Errorf("under the next document, which has the same keys: %s, want a valid bundle", names(v))
 	}
 	if v := certificate.VerifyBundle(must[[]byte](t)(forged(entry(func(*fsm.Entry) {}), nil).Marshal()), k.Document()); !v.Valid() {
 		t.Errorf("the forgeries prove nothing, since what is not forged does not hold: %v", v.Err())

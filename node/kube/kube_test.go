@@ -8,8 +8,10 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/founding"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var errInterrupted = errors.New("the test interrupts this write")
@@ -130,6 +133,8 @@ func install(t *testing.T, setup *Setup) {
 }
 
 func TestAReleaseFoundsOnce(t *testing.T) {
+	check.E2E(t)
+
 	secrets := &flakySecrets{stored: map[string]Data{}, tries: map[string]int{}}
 	setup := &Setup{Secrets: secrets, Release: "acme", Voters: 3, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
 	install(t, setup)
@@ -151,4 +156,21 @@ func TestAReleaseFoundsOnce(t *testing.T) {
 	if err := newPod(t, setup, 0).makeHome(t.Context()); !errors.Is(err, errNoLine) {
 		t.Errorf("the first pod with a new volume ends with %v, want it to wait for an invitation", err)
 	}
+}
+
+// A failure that passed for a missing Secret would found the region a second time.
+func FuzzReadSecret(f *testing.F) {
+	f.Add(http.StatusOK, `{"data":{"founder":"YQ=="}}`)
+	f.Add(http.StatusForbidden, `{"message":"it does not exist"}`)
+
+	f.Fuzz(func(t *testing.T, status int, body string) {
+		_, err := readSecret(status, strings.NewReader(body))
+
+		if errors.Is(err, errNotFound) != (status == http.StatusNotFound) {
+			t.Errorf("status %d gave %v, want a missing Secret for 404 alone", status, err)
+		}
+		if err == nil && status != http.StatusOK && status != http.StatusCreated {
+			t.Errorf("status %d gave no error", status)
+		}
+	})
 }

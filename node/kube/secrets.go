@@ -143,18 +143,27 @@ func (c *Cluster) call(ctx context.Context, method, path, media string, body []b
 	}
 	defer res.Body.Close()
 
+	data, err := readSecret(res.StatusCode, res.Body)
+	if err != nil {
+		return nil, fmt.Errorf("%s Secret %s: %w", method, path, err)
+	}
+	return data, nil
+}
+
+// readSecret decodes an answer of the API server.
+func readSecret(status int, body io.Reader) (Data, error) {
 	var answer struct {
 		Data    Data   `json:"data"`
 		Message string `json:"message"`
 	}
-	err = json.NewDecoder(io.LimitReader(res.Body, answerBytesMax)).Decode(&answer)
+	err := json.NewDecoder(io.LimitReader(body, answerBytesMax)).Decode(&answer)
 
-	switch res.StatusCode {
+	switch status {
 	case http.StatusOK, http.StatusCreated:
 		return answer.Data, err
 	case http.StatusNotFound:
-		return nil, fmt.Errorf("%s Secret %s: %w", method, path, errNotFound)
+		return nil, errNotFound
 	default:
-		return nil, fmt.Errorf("%s Secret %s: %s: %s", method, path, res.Status, answer.Message)
+		return nil, fmt.Errorf("%d %s: %s", status, http.StatusText(status), answer.Message)
 	}
 }
