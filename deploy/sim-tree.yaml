@@ -20,6 +20,7 @@ spec:
       containers:
         - name: share
           image: ghcr.io/bizra/bizra-sim:latest # `make image` builds localhost/bizra-sim
+          imagePullPolicy: IfNotPresent
           args: [--scenario=tree, --nodes=100000, --html=, --out=/shares, "--share=$(JOB_COMPLETION_INDEX)/100"]
           resources: {requests: {cpu: 1, memory: 2Gi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -40,6 +41,7 @@ spec:
       containers:
         - name: replay
           image: ghcr.io/bizra/bizra-sim:latest
+          imagePullPolicy: IfNotPresent
           args: [--scenario=tree, --nodes=100000, --html=, --replay=/shares]
           resources: {requests: {cpu: 2, memory: 9Gi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

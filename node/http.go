@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -148,7 +150,7 @@ func (n *Node) Handler() http.Handler {
 // SetReloadFailed sets whether the status and the metrics report that the program could not reload its configuration.
 func (n *Node) SetReloadFailed(failed bool) { n.status.ReloadFailed.Store(failed) }
 
-// HTTPAddress returns the URL of the HTTP API, or "" if it has none.
+// HTTPAddress returns the URL at which this machine reaches the HTTP API, or "" if it has none.
 func (n *Node) HTTPAddress() string {
 	if n.listen == nil {
 		return ""
@@ -160,6 +162,11 @@ func (n *Node) HTTPAddress() string {
 	scheme := "http://"
 	if n.cfg.TLS != nil {
 		scheme = "https://"
+	}
+
+	// Browsers refuse the address that stands for all interfaces.
+	if tcp, isTCP := n.listen.Addr().(*net.TCPAddr); isTCP && tcp.IP.IsUnspecified() {
+		return scheme + net.JoinHostPort("127.0.0.1", strconv.Itoa(tcp.Port))
 	}
 	return scheme + n.listen.Addr().String()
 }

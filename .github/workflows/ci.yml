@@ -84,7 +84,7 @@ jobs:
       - *checkout
       - *go
       - run: bash .ci/run check-chart check-monitoring check-upgrade
-      - run: make check-kind # the runner has docker, kubectl and helm
+      - run: make check-kubernetes CLUSTER=kind # the runner has docker, kubectl and helm
 
   all:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

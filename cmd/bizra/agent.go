@@ -295,6 +295,9 @@ func printGaps(w io.Writer, machine *client.Numbering) {
 }
 
 func revoked(a *client.Agent) string {
+	if a.Revoked == 0 && a.Inactive {
+		return "its access has ended"
+	}
 	if a.Revoked == 0 {
 		return "-"
 	}

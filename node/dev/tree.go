@@ -3,10 +3,8 @@ package dev
 import (
 	"context"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
@@ -22,11 +20,7 @@ func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err err
 	first := f.Document.Regions[0]
 	var urls []string
 	for _, n := range f.Nodes[:len(first.Voters)] {
-		host, port, _ := net.SplitHostPort(strings.TrimPrefix(n.HTTPAddress(), "http://"))
-		if net.ParseIP(host).IsUnspecified() {
-			host = loopback
-		}
-		urls = append(urls, "http://"+net.JoinHostPort(host, port))
+		urls = append(urls, n.HTTPAddress())
 	}
 
 	for _, name := range []string{"east", "west"} {

@@ -153,13 +153,18 @@ agent-clis) ## Run six real agent CLIs with the hook: a denial, a crash, a missi
 chart) ## Render the Helm chart, decode the result into the types of Kubernetes, and load compose.yaml
 	"$GO" test -C deploy/helm/check ./...
 	;;
-cluster) ## Give the chart and the Jobs of the simulator to a real API server, without pods (needs the programs of Kubernetes, etcd and helm)
-	build
-	PATH=$PWD/bin:$PATH "$GO" test -C deploy/helm/check -count=1 -v -tags cluster -run '^TestCluster' .
-	;;
-kind) ## Run the Kubernetes guide in a kind cluster (needs docker, kubectl, helm and jq)
-	make --no-print-directory build image BUILD_IMAGE='docker build'
-	test/tools/kind.sh
+kubernetes) ## Run the Kubernetes guide, the simulator's Job, the images and Compose with real pods (needs root; with CLUSTER=kind, docker)
+	case ${CLUSTER:-sandbox} in
+	sandbox)
+		make --no-print-directory build-lake
+		test/kubernetes/sandbox.sh check "$@"
+		;;
+	kind)
+		make --no-print-directory build image BUILD_IMAGE='docker build'
+		test/kubernetes/kind.sh "$@"
+		;;
+	*) echo "CLUSTER must be sandbox or kind; for another cluster, run test/kubernetes/check.sh" >&2 && exit 2 ;;
+	esac
 	;;
 release) ## Build everything that a release publishes, into dist/; SKIP=docker,sbom leaves parts out (images need docker buildx)
 	read -ra goreleaser <<<"${GORELEASER:-$GO run github.com/goreleaser/goreleaser/v2@v2.17.0}"

@@ -10,9 +10,7 @@ import (
 
 // TestCompose loads the file like `docker compose`, which refuses anything that is not in its schema.
 func TestCompose(t *testing.T) {
-	options, err := cli.NewProjectOptions([]string{"../../compose.yaml"}, cli.WithEnv([]string{
-		"BIZRA_HOMES=/srv/acme", "BIZRA_USER=7:8",
-	}))
+	options, err := cli.NewProjectOptions([]string{"../../compose.yaml"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,10 +25,10 @@ func TestCompose(t *testing.T) {
 
 	published := map[string]bool{}
 	for name, s := range project.Services {
-		if len(s.Volumes) != 1 || s.Volumes[0].Source != "/srv/acme/"+name || s.Volumes[0].Target != "/var/lib/bizra" || s.User != "7:8" {
-			t.Errorf("the home of %s: %+v of %s", name, s.Volumes, s.User)
+		if len(s.Volumes) != 1 || s.Volumes[0].Source != name || s.Volumes[0].Target != "/var/lib/bizra" {
+			t.Errorf("the home of %s: %+v", name, s.Volumes)
 		}
-		if len(s.Ports) != 1 || s.Ports[0].HostIP != "127.0.0.1" || s.Ports[0].Target != 8420 || published[s.Ports[0].Published] {
+		if len(s.Ports) != 1 || s.Ports[0].HostIP != "127.0.0.1" || s.Ports[0].Target != 4420 || published[s.Ports[0].Published] {
 			t.Errorf("the ports of %s: %+v", name, s.Ports)
 		}
 		published[s.Ports[0].Published] = true

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs every block of docs/guides/kubernetes.md in its order, and checks the page's promises between the sections.
-# usage: KUBECONFIG=FILE test/tools/kubernetes-guide.sh     needs bizra, kubectl, helm, jq and curl
+# usage: KUBECONFIG=FILE test/kubernetes/guide.sh     needs bizra, kubectl, helm, jq and curl
 # The cluster must be for tests. It needs the chart's two images, with the tags latest and 0.2.0.
 # SKIP is a regular expression for headings to leave out. Requests are counted only if this machine reaches Services.
 # BEFORE_UPGRADE is a command for this cluster, such as one that freezes its DNS answers for 30 seconds.

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs docs/guides/kubernetes.md in a kind cluster.
-# usage: test/tools/kind.sh     needs docker, kubectl, helm, jq, the images of `make image` and the programs in bin/
+# Runs check.sh in a kind cluster.
+# usage: test/kubernetes/kind.sh [PART…]     needs docker, kubectl, helm, jq, the images of `make image` and the programs in bin/
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PATH=$PWD/bin:$PATH
-guide=$PWD/test/tools/kubernetes-guide.sh
+check=$PWD/test/kubernetes/check.sh
 work=$(mktemp -d)
 GOBIN=$work "${GO:-go}" install sigs.k8s.io/kind@v0.33.0
 cd "$work"
@@ -24,9 +24,9 @@ finish() {
 trap finish EXIT
 
 ./kind create cluster --name $cluster --wait 5m
-for image in {bizra,bizra-lake}:{latest,0.2.0}; do
+for image in {bizra,bizra-lake,bizra-sim}:{latest,0.2.0}; do
 	docker tag "localhost/${image%:*}" "ghcr.io/bizra/$image"
 	./kind load docker-image "ghcr.io/bizra/$image" --name $cluster
 done
 
-SKIP='volumes larger' "$guide" # the volumes of kind cannot grow
+SKIP='volumes larger' "$check" "$@" # the volumes of kind cannot grow
