@@ -464,8 +464,10 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 		}
 	}
 
-	_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout + progress.Allowance(len(answer.Body))))
-	if err := WriteMessage(stream, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
+	out := progress.Writer(stream, func(allowed time.Duration) {
+		_ = stream.SetWriteDeadline(time.Now().Add(lim.Timeout + allowed))
+	})
+	if err := WriteMessage(out, lim.ResponseBytesMax+replyBytesMax, &answer); err != nil {
 		return srv.failed(from, "response", err)
 	}
 	return nil

@@ -281,6 +281,8 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel() // it waits for the allowance of one piece
+
 			p := newPair(t, "a-2", listen)
 			srv := p.serve(t, Limits{Timeout: 200 * time.Millisecond, ResponseBytesMax: 8 << 20}, func(context.Context, peer.ID, *echo) (*echo, error) {
 				return &echo{strings.Repeat("x", 4<<20)}, nil

@@ -9,6 +9,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"time"
 )
@@ -40,6 +41,30 @@ func (r *reader) Read(b []byte) (int, error) {
 		r.earn(earned)
 	}
 	return n, err
+}
+
+// pieceBytes is the first window of a libp2p stream. Flow control may hide smaller progress from a sender.
+const pieceBytes = 256 << 10
+
+// Writer returns a writer that writes in pieces, and calls allow with the [Allowance] of each before it. A peer that
+// reads nothing so gets the time for one piece, and not that for the whole message.
+func Writer(w io.Writer, allow func(time.Duration)) io.Writer { return writer{to: w, allow: allow} }
+
+type writer struct {
+	to    io.Writer
+	allow func(time.Duration)
+}
+
+func (w writer) Write(b []byte) (written int, _ error) {
+	for piece := range slices.Chunk(b, pieceBytes) {
+		w.allow(Allowance(min(len(b), pieceBytes))) // a short last piece may wait for the one before
+		n, err := w.to.Write(piece)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // Timer is a time limit that progress postpones. It is safe for concurrent use.

@@ -197,9 +197,9 @@ func TestSlowListener(t *testing.T) {
 		s := listen(t, l, "")
 		s.want(retry)
 		f.move(func() { f.size = 1000 }) // more than any buffer on the way takes
-		<-time.After(4 * time.Second)
-		if rest, err := io.ReadAll(s.in); err == nil || strings.Contains(string(rest), receiptEvent(999)) {
-			t.Errorf("after 4 s without reading it was served on: %d bytes, %v", len(rest), err)
+		<-time.After(10 * time.Second)   // the timeout, and the allowance of one page
+		if rest, err := io.ReadAll(io.LimitReader(s.in, 64<<10)); err == nil || strings.Contains(string(rest), receiptEvent(999)) {
+			t.Errorf("after 10 s without reading it was served on: %d bytes, %v", len(rest), err)
 		}
 
 		again := listen(t, l, "", "Last-Event-ID: 997\r\n")
