@@ -117,3 +117,10 @@ func TestARuleOnTrialIsOnlyRecorded(t *testing.T) {
 		}
 	}
 }
+
+func TestAStepWithoutAToolIsSelectedByItsOperation(t *testing.T) {
+	h := newGatehouse(t, withLayer(noMail))
+	h.replicas("one")
+
+	h.refuses(h.calls("one", "", "operation", "mail"), ruleDenies)
+}

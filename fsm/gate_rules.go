@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -84,7 +85,10 @@ func (w *work) decide(rules []effect.Rule, who *effect.Who, fits func(*effect.Ru
 		_, found := slices.BinarySearch(w.cleared, rule.When.ID)
 		return found
 	}
-	return effect.Decide(rules, effect.Call{Who: who, Tool: w.tool, Effects: w.effects, Clears: clears, Fits: fits})
+
+	// A client that signs its own steps may name only the operation, and must not pass a tool's rules by that.
+	tool := cmp.Or(w.tool, w.operation.Name)
+	return effect.Decide(rules, effect.Call{Who: who, Tool: tool, Effects: w.effects, Clears: clears, Fits: fits})
 }
 
 // ruleDecision returns the ruling for a decision, which is nil if no rule applies. reason is "" if the rules let the

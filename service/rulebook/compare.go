@@ -211,7 +211,8 @@ func (s *side) judge(call recorded) (hits []hit) {
 	}
 
 	costs := map[window]usage{}
-	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.JudgedTool, Effects: call.Effects})
+	tool := cmp.Or(call.JudgedTool, call.Tool)
+	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: tool, Effects: call.Effects})
 	for _, i := range selected.Trials {
 		rule := &s.rules[i]
 		if !rule.otherHistory && rule.When.Text != "" && slices.Contains(call.Cleared, rule.When.ID) {
