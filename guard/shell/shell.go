@@ -12,6 +12,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"path"
 	"runtime"
 	"slices"
 	"strings"
@@ -554,7 +555,9 @@ func (s *Shell) Command(words []string, in string) string {
 		}
 	}
 
+	// A function or an alias may be out of scope, and then the program of its name runs.
 	if body, ok := s.funcs[words[0]]; ok {
+		s.Starts(path.Base(words[0]))
 		t := s.Sub()
 		t.Args = words[1:]
 		out := t.stmt(body, in)
@@ -564,6 +567,7 @@ func (s *Shell) Command(words []string, in string) string {
 	}
 
 	if text, ok := s.Aliases[words[0]]; ok {
+		s.Starts(path.Base(words[0]))
 		t := s.Sub()
 		delete(t.Aliases, words[0]) // an alias may use the program of its own name
 		return t.Script(text+" "+Quote(words[1:]...), in)
