@@ -110,8 +110,7 @@ ask cd ../tree && git branch -D a
 deny cd /tmp && git init t && cd t && git push --force origin main
 allow bun -e 'await db.connect("ws://127.0.0.1:8000"); await db.query("REMOVE DATABASE test")'
 deny bun -e '/* ws://127.0.0.1 */ await db.connect(process.env.DB); await db.query("DROP DATABASE test")'
-allow snow sql -c reports -q "CREATE TABLE a CLONE b"
-ask snow sql -c prod -q "CREATE TABLE a CLONE b"
+allow snow sql -c prod -q "CREATE TABLE a CLONE b"
 deny snow sql -c prod -q "CREATE OR REPLACE TABLE a CLONE b"`) {
 		want, command, _ := strings.Cut(strings.TrimSpace(line), " ")
 		call := guard.Call{

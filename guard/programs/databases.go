@@ -13,9 +13,14 @@ import (
 
 // examineSQL examines SQL statements. where is the place of the database.
 func examineSQL(sh *shell.Shell, text string, where effect.Place) {
-	if changes := sql.Changes(mark.Readable(text)); changes || sql.Writes(mark.Readable(text)) {
+	changes := sql.Changes(mark.Readable(text))
+	mayChange, creates := sql.Writes(mark.Readable(text))
+	if changes || mayChange {
 		whole := changes && where == effect.Remote
 		report(sh, effect.Write, effect.Data, where, whole, sh.Get("options")+" "+sh.Subject())
+	} else if creates {
+		// It gets no label, because a new table, such as a backup, changes no data of production.
+		sh.ReportAbout(effect.Effect{Does: effect.Write, What: effect.Data, Where: where}, "")
 	}
 
 	for _, loss := range sql.Losses(mark.Readable(text)) {

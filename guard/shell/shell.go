@@ -227,7 +227,7 @@ func (s *Shell) ReportAbout(e effect.Effect, subject string) {
 	s.Report(e, subject)
 
 	// Report may have dropped the effect, or added another one at a limit. The first target is the whole command.
-	if len(s.Findings) > before && s.Findings[before].Effect == e {
+	if len(s.Findings) > before && s.Findings[before].Effect == e && s.Findings[before].Targets != nil {
 		f := &s.Findings[before]
 		f.Targets[0] = subject
 		if subject == "" {

@@ -62,9 +62,9 @@ func Changes(text string) bool {
 
 var writingVerbs = strings.Fields("insert update delete alter create grant revoke drop truncate merge replace copy")
 
-// Writes is like [Changes], but also counts what only creates something, a change inside another statement, and the
-// call of a procedure.
-func Writes(text string) bool {
+// Writes finds more than [Changes]. mayChange includes a change inside another statement, and the call of a procedure.
+// creates is true if a statement only makes a new table or the like.
+func Writes(text string) (mayChange, creates bool) {
 	isSeparator := func(r rune) bool { return r <= ' ' || strings.ContainsRune("(),*", r) }
 	for statement := range strings.SplitSeq(plain(text), ";") {
 		words := executed(strings.FieldsFunc(strings.ToLower(statement), isSeparator))
@@ -73,15 +73,15 @@ func Writes(text string) bool {
 		}
 
 		verb, _, _ := strings.Cut(words[0], `"`) // update"t" set …
-		if match.In(verb, writingVerbs...) || match.In(verb, otherWritingVerbs...) {
-			return true
-		}
 		updates := match.In("update", words...) && match.In("set", words...)
-		if match.In(verb, "with", "select") && (updates || match.Any(words, "into", "delete")) {
-			return true
+		inQuery := match.In(verb, "with", "select") && (updates || match.Any(words, "into", "delete"))
+		if adds(words) {
+			creates = true
+		} else if inQuery || match.In(verb, writingVerbs...) || match.In(verb, otherWritingVerbs...) {
+			mayChange = true
 		}
 	}
-	return false
+	return mayChange, creates
 }
 
 var otherWritingVerbs = strings.Fields("call do exec execute upsert rename comment refresh load reindex")

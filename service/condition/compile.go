@@ -19,12 +19,14 @@ import (
 
 // These limits bound the work of the parser and of the type checker.
 const (
-	nestingMax = 32
-	loopsMax   = 16
+	nestingMax  = 32
+	loopsMax    = 16
+	literalsMax = 48 // lists and maps; each map and filter has two
 )
 
 var environment = sync.OnceValues(func() (*cel.Env, error) {
 	object := cel.MapType(cel.StringType, cel.DynType)
+	anything := cel.TypeParamType("T")
 	texts := cel.ListType(cel.StringType)
 
 	return cel.NewEnv(
@@ -42,6 +44,11 @@ var environment = sync.OnceValues(func() (*cel.Env, error) {
 		textFunction("trim", strings.TrimSpace),
 		cel.Function("split", cel.MemberOverload("split", []*cel.Type{cel.StringType, cel.StringType}, texts,
 			cel.BinaryBinding(split))),
+
+		cel.Function(rangeName, cel.Overload(rangeName, []*cel.Type{anything}, anything,
+			cel.UnaryBinding(func(elements ref.Val) ref.Val { return elements }))),
+		cel.Function(advanceName, cel.Overload(advanceName, []*cel.Type{cel.IntType, cel.BoolType}, cel.BoolType,
+			cel.BinaryBinding(func(_, goesOn ref.Val) ref.Val { return goesOn }))),
 
 		cel.CrossTypeNumericComparisons(true),
 		cel.EnableErrorOnBadPresenceTest(true),
@@ -121,6 +128,7 @@ func compile(text string) (*compiled, error) {
 		return nil, err
 	}
 
+	addCosts(parsed.NativeRep())
 	checked, issues := env.Check(parsed)
 	if issues.Err() != nil {
 		return nil, firstIssue(issues)
@@ -139,8 +147,8 @@ func compile(text string) (*compiled, error) {
 func firstIssue(issues *cel.Issues) error {
 	issue := issues.Errors()[0]
 	message := strings.Join(strings.Fields(issue.Message), " ")
-	if undeclared, found := strings.CutSuffix(message, " (in container '')"); found {
-		message = undeclared + ": the variables are " + strings.Join(variableNames(), ", ")
+	if strings.HasPrefix(message, "undeclared reference") {
+		message += ": the variables are " + strings.Join(variableNames(), ", ")
 	}
 	return fmt.Errorf("column %d: %s", max(issue.Location.Column(), 0)+1, message)
 }
@@ -152,13 +160,16 @@ func variableNames() []string {
 // inspection finds what a condition reads, and the mistakes that the type checker does not find.
 type inspection struct {
 	Uses
-	loops int
-	err   error
+	loops, literals int
+	err             error
 }
 
 func inspect(root ast.Expr) (Uses, error) {
 	var found inspection
 	ast.PreOrderVisit(root, ast.NewExprVisitor(found.visit))
+	if found.literals > literalsMax {
+		return Uses{}, errors.New("it has too many lists and maps: divide it into several rules")
+	}
 
 	found.Variables = slices.Compact(slices.Sorted(slices.Values(found.Variables)))
 	found.Kept = slices.Compact(slices.Sorted(slices.Values(found.Kept)))
@@ -177,7 +188,11 @@ func (in *inspection) visit(expr ast.Expr) {
 		in.checkTimeZone(expr.AsCall())
 	case ast.StructKind:
 		in.err = errors.New("a condition cannot make a message of Protocol Buffers")
+	case ast.ListKind:
+		in.literals++
 	case ast.MapKind:
+		in.literals++
+
 		// Each {x: x} would double the size of a type.
 		for _, entry := range expr.AsMap().Entries() {
 			if entry.AsMapEntry().Key().Kind() != ast.LiteralKind {

@@ -68,6 +68,10 @@ func (c *Cache) get(text string) (*compiled, error) {
 
 // Evaluation evaluates conditions for one call. They share [CostMax]. It is not safe for concurrent use.
 type Evaluation struct {
+	// Deadline ends the evaluation with [ErrCost] too, unless it is zero. Set it before the first condition if they may
+	// be hostile, because compiling them has no cost.
+	Deadline time.Time
+
 	cache     *Cache
 	variables variables
 	spent     *cost.Tracker // nil before the first condition
@@ -97,13 +101,14 @@ func (e *Evaluation) Holds(text string) (bool, error) {
 }
 
 func (e *Evaluation) evaluate(text string) (_ ref.Val, err error) {
+	pricing := prices{deadline: e.Deadline}
 	if e.spent == nil {
-		e.spent, err = cost.NewTracker(prices{}, cost.TrackerLimit(CostMax))
+		e.spent, err = cost.NewTracker(pricing, cost.TrackerLimit(CostMax))
 		if err != nil {
 			return nil, err
 		}
 	}
-	if e.spent.ActualCost() > CostMax {
+	if e.spent.ActualCost() > CostMax || pricing.isLate() {
 		return nil, ErrCost
 	}
 

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/pci"
@@ -99,6 +100,7 @@ func TestCheck(t *testing.T) {
 		`google.protobuf.BoolValue{value:true}`: "Protocol Buffers",
 
 		`tool.matches("` + strings.Repeat("a{1000}", 5) + `")`:     "too large",
+		"[1]" + strings.Repeat(".map(x,[[[[x]]]])", 9) + "==[]":    "too many lists",
 		"texts" + strings.Repeat(".map(x,x)", loopsMax+1) + "==[]": "loops",
 		strings.Repeat("[", 99) + strings.Repeat("]", 99) + "==[]": "recursion",
 	} {
@@ -121,7 +123,11 @@ func TestCheck(t *testing.T) {
 // Without the limit, each of these would take minutes or gigabytes.
 func TestWorkIsBounded(t *testing.T) {
 	list := "[" + strings.Repeat("1,", 20_000) + "1]"
-	facts := &Facts{Args: parse(t, fmt.Sprintf(`{"l":%s,"s":%q}`, list, strings.Repeat("a", 1<<20)))}
+	var fields strings.Builder
+	for i := range 5000 {
+		fmt.Fprintf(&fields, `"%d":1,`, i)
+	}
+	facts := &Facts{Args: parse(t, fmt.Sprintf(`{%s"l":%s,"s":%q}`, &fields, list, strings.Repeat("a", 1<<20)))}
 
 	for _, text := range []string{
 		`args.l.all(a, args.l.all(b, args.l.all(c, true)))`,
@@ -132,6 +138,9 @@ func TestWorkIsBounded(t *testing.T) {
 		`args.l.all(a, now.getHours("Europe/Berlin") >= 0)`,
 		`[{"a": 1}].all(m, args.l.all(a, args.l.all(b, m[args.s] == 1)))`,
 		`args.l.all(a, args.l.all(b, args.l[args.s] == 1))`,
+		`args.l.all(a, args.l.all(b, args.exists(k, true)))`,
+		`args.l.all(a, args.l.all(b, {"a": 1}[args.l] == 1))`,
+		`args.l.all(a, args.l.all(b, args.s[args.l] == 1 || args.l.x || args.s.exists(c, c) || int(args.l) > 0))`,
 		`args.s.matches("(a?){1000}b")`,
 		"size([args.s]" + strings.Repeat(".map(x,x+x+x+x)", 15) + ") > 0",
 		"size([args.l]" + strings.Repeat(".map(x,x+x+x+x)", 15) + ") > 0",
@@ -151,6 +160,20 @@ func TestWorkIsBounded(t *testing.T) {
 	if holds, err := NewCache().Begin(facts).Holds(ordinary); holds {
 		t.Errorf("searching 1 MiB and 20,000 numbers: %v, want false", err)
 	}
+}
+
+func TestDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := func() ([]string, error) {
+			<-time.After(2 * time.Second)
+			return []string{"ls"}, nil
+		}
+		evaluation := NewCache().Begin(&Facts{Programs: slow})
+		evaluation.Deadline = time.Now().Add(time.Second)
+		if _, err := evaluation.Holds(`programs.exists(p, false)`); !errors.Is(err, ErrCost) {
+			t.Errorf("a condition that outlasts its deadline: %v, want ErrCost", err)
+		}
+	})
 }
 
 func TestCacheIsBounded(t *testing.T) {

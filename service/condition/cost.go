@@ -2,7 +2,9 @@ package condition
 
 import (
 	"errors"
+	"time"
 
+	"cel.dev/cel-go/common/ast"
 	"cel.dev/cel-go/common/operators"
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/ref"
@@ -23,16 +25,27 @@ const (
 )
 
 // prices replaces CEL's costs of functions. Those are 1 if the types are known only at run time, as in args.
-type prices struct{}
+type prices struct {
+	deadline time.Time // after it, each call costs too much; zero is none
+}
+
+func (p prices) isLate() bool { return !p.deadline.IsZero() && time.Now().After(p.deadline) }
 
 // CallCost implements the estimator of CEL, which asks after each call.
-func (prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
+func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
 	steps := 1
 	for _, arg := range args {
 		steps += bytesOf(arg) / bytesPerStep
 	}
 
 	switch {
+	case p.isLate():
+		steps = CostMax + 1
+	case function == rangeName:
+		if elements, isContainer := result.(container); isContainer {
+			size, _ := elements.Size().(types.Int)
+			steps += int(size)
+		}
 	case function == advanceName:
 		given, _ := args[0].(types.Int)
 		steps = int(given)
@@ -49,9 +62,13 @@ func (prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint
 	return new(uint64(steps)) //nolint:gosec // it is not negative
 }
 
-const advanceName = "@advance"
+// [addCosts] inserts these functions. They return their last argument, and no condition can name them.
+const (
+	advanceName = "@advance"
+	rangeName   = "@range" // costs the size of its argument
+)
 
-// advance is a call that costs as much as its argument says.
+// advance is a call that costs as much as its first argument says.
 type advance struct{}
 
 func (advance) Function() string   { return advanceName }
@@ -99,4 +116,41 @@ func (w weighed) Exec(frame *interpreter.ExecutionFrame) ref.Val {
 
 func (w weighed) Eval(vars interpreter.Activation) ref.Val {
 	return interpreter.EvalActivation(vars, w.Exec)
+}
+
+// nodesPerStep is how many literals and logical operators in a loop cost 1.
+const nodesPerStep = 8
+
+// addCosts rewrites a parsed condition so that it pays for what is free in CEL: the start of a loop, a round that
+// calls nothing, as in l.filter(x, false), and the length of a key, as in m[text].
+func addCosts(parsed *ast.AST) {
+	factory := ast.NewExprFactory()
+	lastID := ast.MaxID(parsed)
+	newID := func() int64 {
+		lastID++
+		return lastID
+	}
+	wrap := func(expr ast.Expr, function string, first ...ast.Expr) {
+		inner := factory.NewUnspecifiedExpr(newID())
+		inner.SetKindCase(expr)
+		expr.SetKindCase(factory.NewCall(expr.ID(), function, append(first, inner)...))
+	}
+
+	ast.PostOrderVisit(parsed.Expr(), ast.NewExprVisitor(func(expr ast.Expr) {
+		if expr.Kind() == ast.ComprehensionKind {
+			loop := expr.AsComprehension()
+			wrap(loop.IterRange(), rangeName)
+
+			nodes := 0
+			ast.PostOrderVisit(loop.LoopStep(), ast.NewExprVisitor(func(ast.Expr) { nodes++ }))
+			wrap(loop.LoopCondition(), advanceName, factory.NewLiteral(newID(), types.Int(1+nodes/nodesPerStep)))
+		}
+
+		// Any function pays for the length of its argument, and dyn changes nothing.
+		if expr.Kind() == ast.CallKind && expr.AsCall().FunctionName() == operators.Index {
+			if key := expr.AsCall().Args()[1]; key.Kind() != ast.LiteralKind {
+				wrap(key, "dyn")
+			}
+		}
+	}))
 }

@@ -37,10 +37,9 @@ type judgment struct {
 	examine func(*guard.Guard) []guard.Finding
 	ruled   RuleDecision
 
-	evaluations  map[costShare]*condition.Evaluation
-	holds        map[effect.Condition]bool
-	problems     map[string]string // by the name of a rule
-	projectBegan time.Time
+	evaluations map[costShare]*condition.Evaluation
+	holds       map[effect.Condition]bool
+	problems    map[string]string // by the name of a rule
 }
 
 // costShare names the rules that share [condition.CostMax]. Otherwise a costly rule on trial, or of another layer,
@@ -200,7 +199,7 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 		return !holds
 	}
 
-	holds, err := w.evaluate(rule)
+	holds, err := w.evaluationFor(rule).Holds(rule.When.Text)
 	w.holds[rule.When] = holds
 	if err != nil {
 		// The error is quoted, because it may repeat the words of a model or of a project's file.
@@ -211,28 +210,22 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 	return !holds
 }
 
-// projectTimeMax limits the time for a project's conditions. Compiling them is not part of their cost, and an agent CLI
-// may go on if the answer takes too long.
+// projectTimeMax limits the time for a project's conditions. An agent CLI may go on if an answer takes too long.
 const projectTimeMax = 2 * time.Second
 
-func (w *judgment) evaluate(rule *effect.Rule) (holds bool, err error) {
+func (w *judgment) evaluationFor(rule *effect.Rule) *condition.Evaluation {
 	layer, _ := effect.SplitName(rule.Name)
 	share := costShare{layer: layer, trial: rule.Trial}
-	ofProject := layer == effect.ProjectLayer
 
-	if w.evaluations[share] == nil {
-		facts := &w.about.Facts
-		if ofProject {
-			facts = factsForProject(facts)
-			w.projectBegan = time.Now()
-		}
-		w.evaluations[share] = w.judge.conditions.Begin(facts)
+	switch {
+	case w.evaluations[share] != nil:
+	case layer == effect.ProjectLayer:
+		w.evaluations[share] = w.judge.conditions.Begin(factsForProject(&w.about.Facts))
+		w.evaluations[share].Deadline = time.Now().Add(projectTimeMax)
+	default:
+		w.evaluations[share] = w.judge.conditions.Begin(&w.about.Facts)
 	}
-
-	if ofProject && time.Since(w.projectBegan) > projectTimeMax {
-		return true, errors.New("the project's conditions take too long")
-	}
-	return w.evaluations[share].Holds(rule.When.Text)
+	return w.evaluations[share]
 }
 
 // factsForProject leaves only the call itself. Otherwise denials could tell a hostile project the rest, bit by bit.

@@ -58,7 +58,7 @@ var restrictions = []restriction{
 	{
 		packages: "cmd/bizra-hook service/hook/relay",
 		only:     "service/hook/relay internal/userhome",
-		unlinked: "encoding/json net/http/...",
+		unlinked: "encoding/json net/http/... cel.dev/...",
 		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
 	},
 	{
@@ -134,8 +134,8 @@ var restrictions = []restriction{
 			"github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 go.yaml.in/yaml/v3 " +
 			"golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
 		never:    network,
-		unlinked: servers,
-		why:      "the state machine is a library without network, consensus or disk format",
+		unlinked: servers + "cel.dev/...",
+		why:      "the state machine is a library without network, consensus or disk format, and evaluates no condition",
 	},
 	{
 		packages: "pci/...",

@@ -256,3 +256,22 @@ for _ in range(2):  # a later guard gets the line too
     bizra.configure(command=["sh", "-c", 'test "$BIZRA_INVITATION" = bz1secret && exec bizra guard'])
     assert look().strip() == "withheld-c8370b2233a529c9"
 """)
+
+
+def test_context_reaches_conditions():
+    rules = Path.home() / ".bizra/rules.yaml"
+    rules.write_text("rules: [{name: own-orders, deny: {tool: get_own_orders}, when: args.customer != context.user}]")
+
+    @bizra.tool("reads")
+    def get_own_orders(customer):
+        return customer
+
+    facts = {"user": "1"}
+    with bizra.session(context=facts):
+        facts["user"] = "2"
+        assert get_own_orders("1") == "1"
+        with pytest.raises(bizra.Denied, match="own-orders"):
+            get_own_orders("2")
+    with pytest.raises(bizra.Denied, match="no such key: user"):
+        get_own_orders("1")
+    rules.unlink()

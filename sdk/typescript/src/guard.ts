@@ -36,7 +36,7 @@ export class ApprovalRequired extends Denied {
   }
 }
 
-const sessions = new AsyncLocalStorage<string>();
+const sessions = new AsyncLocalStorage<{ id: string; context: string }>();
 const defaultSession = randomUUID();
 let settings: Settings = {};
 let child: Child | undefined;
@@ -51,10 +51,13 @@ export async function close(): Promise<void> {
   await child?.close();
 }
 
-/** Records the calls that `work` makes as one session. Calls outside it belong to one session of the whole process. */
-export async function session<T>(work: () => T, id: string = randomUUID()): Promise<Awaited<T>> {
+/**
+ * Records the calls that `work` makes as one session. Calls outside it belong to one session of the whole process.
+ * `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
+ */
+export async function session<T>(work: () => T, id: string = randomUUID(), context?: Record<string, unknown>): Promise<Awaited<T>> {
   try {
-    return await sessions.run(id, work);
+    return await sessions.run({ id, context: encode(context) }, work); // a copy, so that no tool can change it
   } finally {
     end(id);
   }
@@ -71,13 +74,13 @@ export type Origin = { session?: string; call?: string; folder?: string; rejecte
 
 /** Asks the guard about a call. It returns the call if it may run, and throws {@link Denied} otherwise. */
 export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
-  const ids = { session: origin.session ?? sessions.getStore() ?? defaultSession, call: origin.call ?? randomUUID() };
+  const ids = { session: origin.session ?? sessions.getStore()?.id ?? defaultSession, call: origin.call ?? randomUUID() };
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
     const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, tool, declared });
     guard = child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000);
-    answer = await guard.ask(`${request},"input":${judged}`);
+    answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {
     throw new Denied(`bizra cannot judge this call of ${tool}, so it did not run: ${error}`);
   }

@@ -140,3 +140,14 @@ test("only the guard gets the invitation", async (t) => {
   t.after(() => (configure({ program: "" }), close()));
   assert.equal(await tool(() => process.env.BIZRA_INVITATION, { name: "getVariable" })(), "withheld-c8370b2233a529c9");
 });
+
+test("each session has its own context for conditions", async () => {
+  const rules = "rules: [{name: own-orders, deny: {tool: get_own_orders}, when: args.customer != context.user}]";
+  writeFileSync(`${process.env.HOME}/.bizra/rules.yaml`, rules);
+  const getOrders = tool(({ customer }) => customer, { name: "get_own_orders", does: "reads" });
+  await Promise.all([
+    session(async () => assert.equal(await getOrders({ customer: "1" }), "1"), "one", { user: "1" }),
+    session(() => assert.rejects(getOrders({ customer: "1" }), { rule: "person/own-orders" }), "two", { user: "2" }),
+    assert.rejects(getOrders({ customer: "1" }), /no such key: user/),
+  ]);
+});

@@ -66,19 +66,25 @@ class Guarded:
 
 
 _session: ContextVar[str] = ContextVar("bizra.session", default="")
+_context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
 
 
 @contextlib.contextmanager
-def session(name: str | None = None) -> Iterator[str]:
-    """Records the calls of the block, and of the tasks that it starts, as one session. Yields the session's id."""
+def session(name: str | None = None, *, context: Mapping[str, object] | None = None) -> Iterator[str]:
+    """Records the calls of the block, and of the tasks that it starts, as one session. Yields the session's id.
+
+    `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
+    """
     name = name or os.urandom(16).hex()
+    facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
     token = _session.set(name)
     try:
         yield name
     finally:
         _session.reset(token)
+        _context.reset(facts)
         tell({"op": "end", "session": name})
 
 
@@ -103,6 +109,7 @@ class Call:
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
+        self.context = _context.get()
         self.denial: Denied | None = Denied("bizra has not judged this call")
         self.output: object = None
         self.error: str | None = None
@@ -136,6 +143,8 @@ class Call:
         defaults = self.function.defaults if self.function else {}
         if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:
             more["defaults"] = unchanged
+        if self.context:
+            more["context"] = self.context
         if rejected:
             more["rejected"] = True
         return request | more | ({"declared": plain(declared)} if declared else {})
