@@ -168,6 +168,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern
 	call := &govern.ModelCall{
 		Agent:     ex.token.Agent,
 		Session:   ex.session,
+		Context:   ex.facts,
 		Folder:    ex.token.Folder,
 		API:       string(ex.api),
 		Model:     t.Model,

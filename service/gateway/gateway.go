@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/bizra/bizra/internal/connlimit"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/models/dialect"
@@ -28,6 +29,7 @@ import (
 const (
 	HeaderToken   = "Bizra-Token"   // the client's token, if its API key is a credential of its own
 	HeaderSession = "Bizra-Session" // the client's name of its conversation
+	HeaderContext = "Bizra-Context" // facts of the application for conditions, as a JSON object
 	HeaderProof   = "Bizra-Proof"   // the id of the answer's record
 )
 
@@ -88,6 +90,7 @@ type exchange struct {
 	token   *Token
 	quota   quota // of the token
 	session string
+	facts   pci.Value // see [govern.Call.Context]
 	request *dialect.Request
 	started bool // a withheld answer has begun the stream, so an error must be an event
 
@@ -186,9 +189,23 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !validSession(ex.session, presented):
 		ex.refuse(http.StatusBadRequest, "the name of a session must have at most %d printable ASCII characters, "+
 			"and no token", sessionBytesMax)
+	case !ex.readContext():
+		ex.refuse(http.StatusBadRequest, "the header %s must be one JSON object of at most %d bytes",
+			HeaderContext, govern.ContextBytesMax)
 	default:
 		g.receive(ex)
 	}
+}
+
+// readContext reads [HeaderContext], and reports whether it is missing or valid.
+func (x *exchange) readContext() bool {
+	given := x.r.Header.Values(HeaderContext)
+	if len(given) == 0 {
+		return true
+	}
+
+	x.facts, _ = govern.ParseInput([]byte(given[0])) // null after an error
+	return len(given) == 1 && x.facts.Kind() == pci.ObjectKind && len(given[0]) <= govern.ContextBytesMax
 }
 
 // validSession reports whether the name of a session is short and printable, and does not contain the token.

@@ -17,6 +17,7 @@ func (x *exchange) toolCall(id string) govern.Call {
 		Session: x.session,
 		Folder:  x.token.Folder,
 		ID:      cmp.Or(id, "no id"),
+		Context: x.facts,
 		Event:   govern.EventGateway,
 	}
 }

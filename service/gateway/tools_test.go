@@ -4,13 +4,16 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models/dialect"
+	"github.com/bizra/bizra/service/settings"
 )
 
 func TestToolCallsGoThroughTheGovernor(t *testing.T) {
@@ -76,5 +79,26 @@ func TestTheGuardUnderstandsTheToolsOfResponses(t *testing.T) {
 		if answer, _ := h.expect(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(answer, "The rule ") {
 			t.Errorf("%s became %s", item, answer)
 		}
+	}
+}
+
+func TestContextReachesConditionsAndNoBackend(t *testing.T) {
+	const call = `{"type":"tool_use","id":"c","name":"get_orders","input":{"customer":"1"}}`
+	h, b := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+	noError(t, os.WriteFile(h.governor.Path(settings.FileRules), []byte(`rules:
+  - {name: own, deny: {tool: get_orders}, when: args.customer != context.user}
+  - {name: known, deny: {tool: model}, when: '!has(context.user)'}`), 0o600))
+
+	for facts, passes := range map[string]bool{`{"user":"1"}`: true, `{"user":"2"}`: false} {
+		answer, _ := h.expect(http.StatusOK, pathMessages, question("m", ""), HeaderContext, facts)
+		if strings.Contains(answer, call) != passes {
+			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, answer, passes)
+		}
+	}
+	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", govern.ContextBytesMax) + `"}`} {
+		h.expect(http.StatusBadRequest, pathMessages, question("m", ""), HeaderContext, facts)
+	}
+	if requests, _ := b.received(); requests[0].Header.Get(HeaderContext) != "" {
+		t.Errorf("the backend got the headers %v, want no context", requests[0].Header)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
@@ -52,7 +53,7 @@ func (g *Governor) newEarlier(judge *Judge, call *Call, at time.Time, private bo
 	return kept
 }
 
-// earlierKey is equal for a call, for its repeats, and for that call as another integration sees it.
+// earlierKey is equal for a call and its repeats, also at a hook after the gateway.
 func (g *Governor) earlierKey(call *Call) string {
 	return homefile.KeyOf(call.ID + "\x00" + g.gist(call.Tool, call.Input))
 }
@@ -69,7 +70,15 @@ func (att *attempt) keepAsEarlier(tx *store.Tx, record string) {
 func (g *Governor) earlierThan(call *Call) ([]condition.EarlierCall, error) {
 	var stored []store.EarlierCall
 	var complete bool
-	if err := g.Store.View(func(tx *store.Tx) { stored, complete = tx.Earlier(call.Session) }); err != nil {
+	var first *pendingCall
+
+	unjudged := &attempt{call: call, ruled: &RuleDecision{}, line: &store.LogLine{}}
+	unjudged.pending = g.pendingWithStep(unjudged, &outbox.StepData{})
+	err := g.Store.View(func(tx *store.Tx) {
+		stored, complete = tx.Earlier(call.Session)
+		first = g.findFirstIntegration(tx, unjudged)
+	})
+	if err != nil {
 		return nil, fmt.Errorf("read the earlier calls: %w", err)
 	}
 	if !complete {
@@ -77,13 +86,14 @@ func (g *Governor) earlierThan(call *Call) ([]condition.EarlierCall, error) {
 			"begin a new one", store.EarlierMax)
 	}
 
-	// A repeat must get the same answer, so it does not see its own first attempt.
+	// A call must not find itself: neither its first attempt, nor what another integration has made of it.
 	ownKey := g.earlierKey(call)
 	mayBeRepeat := call.ID != "" && call.mayRepeat()
 
 	calls := make([]condition.EarlierCall, 0, len(stored))
 	for _, other := range stored {
-		isItself := mayBeRepeat && other.Key == ownKey && other.Result == ""
+		isFirstAttempt := mayBeRepeat && other.Key == ownKey && other.Result == ""
+		isItself := isFirstAttempt || (first != nil && first.Record == other.Record)
 		if isItself || other.Result == store.ResultRefused || other.Result == store.ResultBlocked {
 			continue
 		}

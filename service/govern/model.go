@@ -48,7 +48,8 @@ const countMax = 1 << 40
 
 // ModelCall is a request to one backend. A fallback is another call.
 type ModelCall struct {
-	Agent, Session, Folder string // as in [Call]
+	Agent, Session, Folder string    // as in [Call]
+	Context                pci.Value // as in [Call]
 
 	API     string // such as "chat"
 	Model   string // the backend's name of the model
@@ -240,6 +241,7 @@ func (m *ModelCall) asCall() (*Call, error) {
 		Folder:  m.Folder,
 		Tool:    ToolModel,
 		Input:   input,
+		Context: m.Context,
 		Event:   "model call",
 	}, err
 }

@@ -236,6 +236,10 @@ func (g *Governor) sharesDecision(ctx context.Context, att *attempt) bool {
 func (g *Governor) asFirstSawIt(first *pendingCall, call *Call) (_ *approval.Request, isSame bool) {
 	request := *first.Request
 	request.Input = call.Input
+	if len(request.Context) > 0 && call.isOfSDK() {
+		request.Context = call.Context.AppendCanonical(nil) // what was approved for one customer is not for another
+	}
+
 	sameID := first.Data.Meta.Call == call.ID
 	if first.Data.Meta.Event != EventGateway {
 		return &request, sameID && call.hasTool(request.Tool)
