@@ -160,10 +160,11 @@ func TestPolicies(t *testing.T) {
 				}
 			}
 
-			// A call about which the two disagree is recorded as suspended.
+			// A call about which the two disagree is recorded as suspended. So is a repeat after a final answer.
 			flush(t, run.Governor)
 			recorded := story(ledger(t, run.node))
-			if strings.Count(recorded+" ", "computing ") != run.ran || strings.Contains(recorded, "suspended") {
+			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""
+			if strings.Count(recorded+" ", "computing ") != run.ran || disagree {
 				t.Errorf("the ledger has %q, want %d accepted calls, and the others refused", recorded, run.ran)
 			}
 		})
