@@ -147,15 +147,20 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
-// Programs returns the sorted base names of the programs that a call starts, also through wrappers and scripts.
-// complete is false if it runs a command whose name the guard cannot find out. What a program starts by itself is not
-// seen.
-func (g *Guard) Programs(c Call) (names []string, complete bool) {
-	listing := Guard{readFiles: g.readFiles, started: &shell.Started{}}
-	unfollowed := slices.ContainsFunc(listing.Examine(c), func(f Finding) bool { return f.Effect == everything })
+// Programs is like [Guard.Examine], and also returns the sorted base names of the programs that the call starts,
+// through wrappers and scripts too. complete is false if it runs a command whose name the guard cannot find out.
+// What a program starts by itself is not seen.
+func (g *Guard) Programs(c Call) (found []Finding, names []string, complete bool) {
+	listing := *g
+	listing.started = &shell.Started{}
+	found = listing.Examine(c)
 
+	unfollowed := slices.ContainsFunc(found, func(f Finding) bool {
+		f.Labels = ""
+		return f.Effect == everything
+	})
 	slices.Sort(listing.started.Names)
-	return slices.Compact(listing.started.Names), !unfollowed && !listing.started.Incomplete
+	return found, slices.Compact(listing.started.Names), !unfollowed && !listing.started.Incomplete
 }
 
 // follow follows a call in a new shell, see [shell.Call.Cautious].

@@ -50,19 +50,15 @@ func (g *Governor) Before(ctx context.Context, call *Call) Decision {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 
+	unlock, err := current.lockConversation(ctx, call)
 	att := current.newAttempt(withDeclaration(current.Tools(), call), began)
+	if err != nil {
+		return current.afterFault(ctx, att, err)
+	}
+	defer unlock()
+
 	if call.Rejected {
 		return current.reject(ctx, att)
-	}
-
-	// Two calls at once must not both find that they are the first, so such a call is judged again under a lock.
-	if att.ruled.readEarlier {
-		lock, err := current.lockConversation(ctx, call.Session)
-		if err != nil {
-			return current.afterFault(ctx, att, err)
-		}
-		defer lock.Close()
-		att = current.newAttempt(att.call, began)
 	}
 
 	current.storeLateDenials(ctx)

@@ -3,10 +3,10 @@ package govern
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
@@ -18,17 +18,6 @@ import (
 )
 
 // A condition can read the earlier tool calls of its conversation. The store keeps them only while a rule needs them.
-
-// needsEarlier reports whether a rule of a policy may read earlier calls. p may be nil.
-func needsEarlier(p *settings.Policy) bool {
-	if p == nil {
-		return false
-	}
-
-	reads := func(rule effect.Rule) bool { return condition.MayReadEarlier(rule.When.Text) }
-	byPerson := p.Person != nil && slices.ContainsFunc(p.Person.Rules, reads)
-	return byPerson || slices.ContainsFunc(p.Rules, reads) || needsEarlier(p.Floor)
-}
 
 // AsEarlier returns a call that has succeeded, as the conditions of later calls see it.
 func (j *Judge) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
@@ -109,8 +98,33 @@ func (g *Governor) earlierThan(call *Call) ([]condition.EarlierCall, error) {
 	return calls, nil
 }
 
-// lockConversation waits until no other decision that has read a conversation's calls is on its way to the store. The
-// conversations share 256 files.
-func (g *Governor) lockConversation(ctx context.Context, session string) (*os.File, error) {
-	return homefile.Lock(ctx, g.Path("locks", "earlier-"+homefile.KeyOf(session)[:2]), homefile.LockPoll)
+// lockConversation keeps two simultaneous calls from both finding that they are the first. It locks nothing unless a
+// rule about the call's tool may read earlier calls. The conversations share 256 files.
+func (g *Governor) lockConversation(ctx context.Context, call *Call) (unlock func(), err error) {
+	judge, _ := g.liveJudge() // judging the call reports the error
+	if effect.Decide(judge.earlierReaders, effect.Call{Tool: call.Tool}).Verdict == effect.Allow {
+		return func() {}, nil
+	}
+
+	lock, err := homefile.Lock(ctx, g.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), homefile.LockPoll)
+	if err != nil {
+		return nil, err
+	}
+	return func() { _ = lock.Close() }, nil
+}
+
+// earlierReaders returns the rules that may read earlier calls, reduced to their tools. p may be nil.
+func earlierReaders(p *settings.Policy) []effect.Rule {
+	if p == nil {
+		return nil
+	}
+
+	readers := earlierReaders(p.Floor)
+	for _, rule := range slices.Concat(p.Rules, constitution.Stack(p.Person).Rules) {
+		if condition.MayReadEarlier(rule.When.Text) {
+			tools := effect.Match{Tool: rule.Match.Tool, UnlessTool: rule.Match.UnlessTool}
+			readers = append(readers, effect.Rule{Decision: rule.Decision, Match: tools})
+		}
+	}
+	return readers
 }

@@ -132,6 +132,9 @@ func (g *Governor) Current() (*Governor, error) {
 	current := &Governor{Home: &settings.Home{Settings: inForce}, Store: g.Store, processState: g.processState}
 	if policy, err := inForce.Policy(); err == nil { // otherwise [Governor.liveJudge] reports the error
 		current.rules = NewJudge(policy)
+		if last := g.newest.Load(); last != nil {
+			current.rules.conditions = last.rules.conditions // most conditions outlast a change
+		}
 		g.newest.Store(current)
 	}
 	return current, nil

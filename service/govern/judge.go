@@ -22,12 +22,12 @@ import (
 
 // Judge decides about tool calls by a policy. It is safe for concurrent use.
 type Judge struct {
-	policy       *settings.Policy
-	guard        *guard.Guard // with the labels of the federation and the region
-	conditions   *condition.Cache
-	tools        effect.Declarations
-	limits       budget.Limits
-	needsEarlier bool
+	policy         *settings.Policy
+	guard          *guard.Guard // with the labels of the federation and the region
+	conditions     *condition.Cache
+	tools          effect.Declarations
+	limits         budget.Limits
+	earlierReaders []effect.Rule
 }
 
 // NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is
@@ -35,12 +35,12 @@ type Judge struct {
 // alone.
 func NewJudge(p *settings.Policy) *Judge {
 	return &Judge{
-		policy:       p,
-		guard:        newGuard(p.Labels),
-		conditions:   condition.NewCache(),
-		tools:        p.Tools,
-		limits:       p.Limits(),
-		needsEarlier: needsEarlier(p),
+		policy:         p,
+		guard:          newGuard(p.Labels),
+		conditions:     condition.NewCache(),
+		tools:          p.Tools,
+		limits:         p.Limits(),
+		earlierReaders: earlierReaders(p),
 	}
 }
 
@@ -70,8 +70,7 @@ type RuleDecision struct {
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
 
-	earlier     *store.EarlierCall // nil unless a rule needs it
-	readEarlier bool               // a condition has read the earlier calls
+	earlier *store.EarlierCall // nil unless a rule needs it
 
 	secrets []secret.Credential // that a person could declare false alarms; nil if there are too many to list
 }
@@ -84,14 +83,14 @@ func (j *Judge) Judge(c guard.Call) RuleDecision {
 
 // judge decides about a tool call.
 func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
-	about.Programs = sync.OnceValues(func() ([]string, error) {
-		names, complete := j.guard.Programs(call)
+	findings, programs, complete := j.guard.Programs(call)
+	about.Programs = func() ([]string, error) {
 		if !complete {
 			return nil, errors.New("it is not clear which programs the call runs: write their names out")
 		}
-		return names, nil
-	})
-	return j.byAllLayers(about, func(g *guard.Guard) []guard.Finding { return g.Examine(call) })
+		return programs, nil
+	}
+	return j.byAllLayers(about, findings, func(g *guard.Guard) []guard.Finding { return g.Examine(call) })
 }
 
 // decide decides about work whose effects need no guard.
@@ -100,7 +99,7 @@ func (j *Judge) decide(about *subject, effects []effect.Effect) RuleDecision {
 	for i := range effects {
 		findings[i].Effect = effects[i]
 	}
-	return j.byAllLayers(about, func(*guard.Guard) []guard.Finding { return findings })
+	return j.byAllLayers(about, findings, func(*guard.Guard) []guard.Finding { return findings })
 }
 
 // Machine describes where a call was made. The zero value is this machine and this user, as the hook sees them.
@@ -132,12 +131,12 @@ func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, err
 
 // subjectOf returns what the rules know about a call that an agent makes now.
 func (g *Governor) subjectOf(call *Call) *subject {
-	about := &subject{who: g.Outbox().Who(g.AgentID(call.Agent)), project: settings.ProjectOf(call.Folder)}
-	about.Facts = call.facts(time.Now(), sync.OnceValues(func() ([]condition.EarlierCall, error) {
-		about.readEarlier = true
-		return g.earlierThan(call)
-	}))
-	return about
+	earlier := sync.OnceValues(func() ([]condition.EarlierCall, error) { return g.earlierThan(call) })
+	return &subject{
+		Facts:   call.facts(time.Now(), earlier),
+		who:     g.Outbox().Who(g.AgentID(call.Agent)),
+		project: settings.ProjectOf(call.Folder),
+	}
 }
 
 // call returns what the guard needs to know about a call.
@@ -178,7 +177,7 @@ func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecisio
 		ruled.private = true
 		ruled.withholdMemories()
 	}
-	if judge.needsEarlier {
+	if len(judge.earlierReaders) > 0 {
 		ruled.earlier = g.newEarlier(judge, call, at, private)
 	}
 

@@ -26,8 +26,6 @@ type subject struct {
 	who     *effect.Who
 	project string                         // root folder; "" has no layer
 	fits    func(*effect.Rule, int64) bool // see [Machine.Fits]
-
-	readEarlier bool // set when a condition reads the store
 }
 
 // judgment is the work on one decision.
@@ -49,8 +47,10 @@ type costShare struct {
 	trial bool
 }
 
-// byAllLayers decides about a call. examine returns its findings with the labels of a guard.
-func (j *Judge) byAllLayers(about *subject, examine func(*guard.Guard) []guard.Finding) RuleDecision {
+// byAllLayers decides about a call. examine returns its findings again, with the labels of another guard.
+func (j *Judge) byAllLayers(
+	about *subject, findings []guard.Finding, examine func(*guard.Guard) []guard.Finding,
+) RuleDecision {
 	work := &judgment{
 		judge:       j,
 		about:       about,
@@ -59,7 +59,7 @@ func (j *Judge) byAllLayers(about *subject, examine func(*guard.Guard) []guard.F
 		holds:       map[effect.Condition]bool{},
 		problems:    map[string]string{},
 	}
-	work.applyShared()
+	work.applyShared(findings)
 
 	if floor := j.policy.Floor; floor != nil {
 		before := work.ruled.Verdict
@@ -73,15 +73,12 @@ func (j *Judge) byAllLayers(about *subject, examine func(*guard.Guard) []guard.F
 	if work.ruled.Verdict != effect.Deny {
 		work.applyLocal(j.policy.ProjectLayer(about.project), effect.Deny)
 	}
-
-	work.ruled.readEarlier = about.readEarlier
 	return work.ruled
 }
 
 // applyShared applies the rules of the federation and the region.
-func (w *judgment) applyShared() {
+func (w *judgment) applyShared(findings []guard.Finding) {
 	rules := w.judge.policy.Rules
-	findings := w.examine(w.judge.guard)
 	ruled := &w.ruled
 	*ruled = RuleDecision{
 		Verdict:  effect.Allow,
