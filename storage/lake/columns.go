@@ -89,7 +89,8 @@ func (r row) addProof(e *fsm.Entry) {
 	}
 	if action.SessionFamily.Has(actionName) {
 		r.set("session", data.At("session").String())
-		r.set("tool", cmp.Or(data.At("input", "tool").String(), data.At("operation").String()))
+		tool := cmp.Or(data.At("tool").String(), data.At("input", "tool").String())
+		r.set("tool", cmp.Or(tool, data.At("operation").String()))
 		r.set("verdict", meta.Verdict)
 		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it below
 		r.addEffects(effect.ReadList(pci.ReadObject(data)))
