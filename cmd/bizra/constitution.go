@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -67,6 +68,11 @@ func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	// Without its version, a layer cannot replace the whole constitution if somebody forgets its flag.
+	if opts.layer() != effect.FederationLayer {
+		text = bytes.TrimPrefix(text, fmt.Appendf(nil, "version: %d\n", constitution.Version))
 	}
 
 	_, err = cmd.OutOrStdout().Write(text)
