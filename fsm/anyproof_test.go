@@ -307,6 +307,9 @@ func (c *chooser) transition() map[string]any {
 	add("via", []any{"active"})
 	add("task", rapid.SampledFrom([]string{"plan", "consensus"}).Draw(c.rt, "task"))
 	add("approval", rapid.SampledFrom([]string{"click", callID(0), callID(1)}).Draw(c.rt, "approval"))
+	if rapid.IntRange(0, 3).Draw(c.rt, "asks") == 3 {
+		add("request", map[string]any{"sha256": callID(0), "length": 1, "entropy": 0.0})
+	}
 	add("resource", map[string]any{"type": "gpu", "quantity": c.count()})
 	add("meta", map[string]any{"description": c.text(4096), "knowledge_gap": c.share()})
 	return to(c.session(), state, more...)

@@ -348,6 +348,9 @@ func (g *golden) judged(d map[string]any) {
 		d["effects"], d["approval"] = asMembers([]effect.Effect{discardsEdits}), g.call()
 	case 5:
 		d["operation_type"] = pick(g, []string{"read", "write", "delete", "send"})
+	case 6:
+		d["effects"] = asMembers([]effect.Effect{discardsEdits})
+		d["request"] = map[string]any{"sha256": g.call(), "length": 1, "entropy": 0.0}
 	}
 }
 

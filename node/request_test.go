@@ -1,0 +1,91 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/webhook"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestAWaitingCallIsPostedReadRejectedAndErased needs a real node, because only a voter stores texts.
+func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	succeed := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	posted := make(chan string, 100)
+	chat := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		var message struct{ Call string }
+		_ = json.NewDecoder(r.Body).Decode(&message)
+		posted <- message.Call
+	}))
+	defer chat.Close()
+
+	fed := fsmtest.New(1, 1, fsmtest.Open)
+	n, err := Start(t.Context(), Config{
+		Home: fed.Home(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
+		Webhooks: []webhook.Receiver{{Team: webhook.AllCalls, URL: chat.URL}},
+	})
+	succeed(err)
+	defer closeNode(t, n)
+	awaitReady(t, n)
+
+	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
+	succeed(err)
+	defer c.Close()
+	submit := func(proof *pci.Envelope, texts ...detached.Text) *client.Receipt {
+		receipt, err := c.Submit(t.Context(), detached.Join(proof.Canonical(), texts))
+		succeed(err)
+		return receipt
+	}
+
+	text := detached.Text{Text: `{"tool":"refund","args":{"amount":900}}`}
+	digest, err := text.Digest()
+	succeed(err)
+	bot := fed.Agent("bot", time.Now().UnixMilli())
+	opened := submit(bot.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
+	step := fsmtest.Transition("s", "computing", "via", []any{"active"}, "tool", "refund", "request", digest.Fields())
+	submit(bot.Sign(action.SessionTransition, step, opened.Head), text)
+
+	call := fmt.Sprintf("%x", digest.SHA256)
+	read := func(state outcome.RequestState, text, reason string) {
+		t.Helper()
+		got, err := c.Request(t.Context(), "bot", call, bot.Key)
+		if err != nil || got.State != state || got.Text != text || got.Reason != reason {
+			t.Fatalf("the request is %+v, %v; want it %s, with the text %q and the reason %q", got, err, state, text, reason)
+		}
+	}
+	read(outcome.RequestWaiting, text.Text, "")
+
+	inbox, err := c.Inbox(t.Context(), client.Inbox{Call: <-posted})
+	if err != nil || len(inbox) != 1 {
+		t.Fatalf("the posted id finds %+v, %v; want one call", inbox, err)
+	}
+	person := client.Operator(fed.Operators["a"])
+	_, err = c.Reject(t.Context(), &inbox[0], "no such order", person)
+	succeed(err)
+	read(outcome.RequestRejected, text.Text, "no such order")
+
+	operator := fed.Operator("a", time.Now().UnixMilli())
+	for _, author := range []string{"bot", person.AgentID} {
+		succeed(submit(operator.Sign(action.TextErase, map[string]any{"region": "a", "agent_id": author}, "")).Err())
+	}
+	read(outcome.RequestRejected, "", "")
+}
