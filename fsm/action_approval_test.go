@@ -475,7 +475,7 @@ func TestApprovalsEndWithTheOwner(t *testing.T) {
 	wantAccepted(t, r.useApproval(alice, discardsEdits))
 
 	r.registerKey(alice, "acme", false)
-	wantReason(t, r.useApproval(alice, discardsEdits), "approval-expired")
+	wantReason(t, r.useApproval(alice, discardsEdits), "approval-unknown")
 }
 
 func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {

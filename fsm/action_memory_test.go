@@ -230,7 +230,10 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 	}
 	r.refuses(store("team:t", "fact", "approval", "click"), "approval-needed")
 	r.refuses(store("team:t", "fact", "approval", call), "approval-unknown")
-	r.want(pci.Success, boss.Sign("approval.grant", map[string]any{"region": "a", "agent_id": "alice", "call": call, "rule": "team-memory"}, ""))
+	standing := inMarket("agent_id", "alice", "call", call, "rule", "team-memory")
+	r.refuses(boss.Sign("approval.grant", standing, ""), "request-differs")
+	r.want(pci.Success, alice.Sign("approval.end", inMarket("agent_id", "alice", "call", call), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", standing, ""))
 	r.refuses(store("team:t", "fact", "approval", call), "approval-differs") // a standing one
 
 	r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", s, r.now+minute), ""))

@@ -165,7 +165,7 @@ func (w *work) readRequest(data *pci.Object) {
 // terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
 func (a *parsedAction) terms() [32]byte {
 	w := &a.work
-	text := fmt.Appendf(nil, "%s\n%x\n%x\n", a.name, w.tool, digestOfEffects(w.effects))
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", a.name, w.toolName(), digestOfEffects(w.effects))
 	for _, given := range w.amounts {
 		text = fmt.Appendf(text, "%x=%d\n", given.argument, given.millionths)
 	}

@@ -204,6 +204,11 @@ func TestAnApprovalIsBoundToItsRequest(t *testing.T) {
 	s.refuses(s.refunds("one", 9000, "request", requestOf(900)), outcome.ReasonApprovalNeeded)
 	s.refuses(s.refunds("one", 9000, "approval", call), "approval-spent")
 	s.refuses(s.approves("lea", asked), "request-unknown")
+
+	// Without a tool, the operation is bound.
+	s.refuses(s.calls("one", "", "operation", "refund", "request", requestOf(900)), outcome.ReasonApprovalNeeded)
+	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestWaiting)))
+	s.refuses(s.calls("one", "", "operation", "transfer", "approval", call), "approval-differs")
 }
 
 func TestAnApprovalIsCheckedAgainWhenItIsUsed(t *testing.T) {

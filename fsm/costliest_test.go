@@ -62,7 +62,7 @@ func manyRules(d *federation.Document) {
 func manyEffects() []any {
 	var labels effect.Labels
 	for i := range effect.LabelsMax {
-		labels = labels.Union(effect.Labels(fmt.Sprintf("%0*d", effect.LabelBytesMax, i)))
+		labels = labels.Union(effect.Labels(fmt.Sprintf("%0*d", effect.LabelBytesMax/2, i))) // or no proof holds them
 	}
 
 	var all []effect.Effect

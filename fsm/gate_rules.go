@@ -85,11 +85,13 @@ func (w *work) decide(rules []effect.Rule, who *effect.Who, fits func(*effect.Ru
 		_, found := slices.BinarySearch(w.cleared, rule.When.ID)
 		return found
 	}
-
-	// A client that signs its own steps may name only the operation, and must not pass a tool's rules by that.
-	tool := cmp.Or(w.tool, w.operation.Name)
-	return effect.Decide(rules, effect.Call{Who: who, Tool: tool, Effects: w.effects, Clears: clears, Fits: fits})
+	call := effect.Call{Who: who, Tool: w.toolName(), Effects: w.effects, Clears: clears, Fits: fits}
+	return effect.Decide(rules, call)
 }
+
+// toolName returns the tool for rules and requests. A client that signs its own steps may name only the operation, and
+// must not pass a tool's rules by that.
+func (w *work) toolName() string { return cmp.Or(w.tool, w.operation.Name) }
 
 // ruleDecision returns the ruling for a decision, which is nil if no rule applies. reason is "" if the rules let the
 // work pass. If it names a signed approval, the caller must check that too.

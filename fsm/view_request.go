@@ -208,11 +208,13 @@ func (r *Request) readTerms(data *pci.Object, isMemory bool) {
 		return
 	}
 
+	var asked work
+	asked.read(data)
 	r.Text = r.Call
-	r.Tool = data.OptionalText("tool", wordsBytesMax)
-	r.Effects = effect.ReadList(data)
+	r.Tool = asked.toolName()
+	r.Effects = asked.effects
 	r.Amounts = map[string]int64{}
-	for _, given := range readAmounts(data) {
+	for _, given := range asked.amounts {
 		r.Amounts[given.argument] = given.millionths
 	}
 }

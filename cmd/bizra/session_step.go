@@ -154,8 +154,8 @@ func adviceInFlags() []string {
 	return []string{
 		"data.meta.description, or give data.meta.rationale", "--description",
 
-		"An operator, or an approver of the agent's owner, can approve the call with approval.grant; " +
-			"then repeat the call with its id in data.approval.",
+		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
+			"repeat the call with its id in data.approval instead.",
 		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
 			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve.",
 

@@ -63,7 +63,7 @@ func TestPredict(t *testing.T) {
 			`rule "home-or-system" denies this call, because it would delete all files in home.`,
 		},
 		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, gate.ByRule, "denies"},
-		{"a rule that asks", discard, good, gate.ByRule, "approve the call with approval.grant"},
+		{"a rule that asks", discard, good, gate.ByRule, "has signed approval.grant"},
 		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, gate.ByNone, ""},
 		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByRule, "approval"},
 		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, gate.ByRule, "must say in data.effects"},

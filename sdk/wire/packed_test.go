@@ -51,6 +51,7 @@ func unpackable(r *Receipt) map[string]func() {
 		"clock time": func() { r.ClockTime = 0 },
 		"head":       func() { r.Head = r.Digest },
 		"ruling":     func() { r.Ruling = nil },
+		"trials":     func() { r.Trials = nil },
 		"market":     func() { r.Market = nil },
 		"unlicensed": func() { r.Unlicensed = nil },
 		"beyond":     func() { r.Beyond = nil },

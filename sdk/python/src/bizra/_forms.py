@@ -175,7 +175,7 @@ _EFFECT = {
     "does": "read|write|delete|run|send",
     "what": "files|source|edits|code|history|secret|personal|data|service|system|guard|money|message|memory|unknown",
     "where": "project|temporary|cache|home|system|local|remote|unknown",
-    "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 33)) and v == sorted(set(v)),
+    "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 65)) and v == sorted(set(v)),
     "lost whole": _bool,
 }
 _RULING = {

@@ -30,7 +30,7 @@ const wholes = (names: string) => all(whole, names), floats = (names: string) =>
 
 export const resources = "cpu gpu memory storage bandwidth inference consensus";
 export const endorsements = list(object({ region: text(63), signature: hex(64) }), 149);
-const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 33), "sorted and distinct",
+const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 65), "sorted and distinct",
   (names) => names.join() === [...new Set(names)].sort().join());
 const token = (names: string) => oneOf(...names.split(" "));
 const breaker = token("clear throttled muted probation"), dimensions = "accountability ethics fidelity transparency";
