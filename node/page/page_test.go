@@ -346,6 +346,8 @@ func TestHeaders(t *testing.T) {
 		if !strings.Contains(policy, "default-src 'none'") || !strings.Contains(policy, "frame-ancestors 'none'") || strings.Contains(policy, "unsafe") {
 			t.Errorf("%s has the policy %q", path, policy)
 		}
+
+		text = strings.ReplaceAll(text, `<a href="https://github.com/bizra/bizra/`, "") // a link loads nothing
 		if m := regexp.MustCompile(`(?i)<style|<script>|\sstyle=|\son[a-z]+=|https?://`).FindString(text); m != "" {
 			t.Errorf("%s has %q, which the policy forbids", path, m)
 		}

@@ -74,7 +74,7 @@ func (s *shop) accepted(receipt *client.Receipt, err error) {
 
 func (s *shop) register(agent operate.Agent) client.Sender {
 	s.t.Helper()
-	key := fsmtest.Key(agent.ID)
+	key := fsmtest.Key("shop " + agent.ID)
 	agent.Key = key.Public()
 	agent.Type = pci.AgentPAT
 	s.accepted(operate.RegisterAgent(agent).Submit(s.t.Context(), s.region, s.operator))
@@ -90,7 +90,7 @@ func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) st
 	s.must(err)
 
 	fields := map[string]any{
-		"session": session, "to": "computing", "tool": tool, "effects": []any{},
+		"session": session, "to": "computing", "via": []any{"active"}, "tool": tool, "effects": []any{},
 		"operation": "use_tool", "operation_type": "execute", "intent": "use_tool",
 		"input": map[string]any{"order": "<b>A-7</b>"}, "meta": map[string]any{"description": "Helps a customer."},
 	}

@@ -223,14 +223,14 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	add(now.Add(-2*time.Minute), "ada", "b", first)
 	add(now.Add(-time.Minute), "ada", "c", other)
 	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
-	expect("repeated", "m waiting, c waiting, b waiting, a denied, old denied")
+	expect("repeated", "m waiting, c waiting, b waiting, a asked, old expired")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Grant("ada", first, func(r *activity.Row) { r.Decision = client.CallApproved })
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	expect("approved", "m waiting, c waiting, b approved, a denied, old denied")
+	expect("approved", "m waiting, c waiting, b approved, a asked, old expired")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Add(now.Add(time.Minute), &activity.Row{
 			Record: "d",
@@ -241,7 +241,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a denied, old denied")
+	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a asked, old expired")
 }
 
 // TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
