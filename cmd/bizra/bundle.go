@@ -49,8 +49,9 @@ func newBundleCommand() *cobra.Command {
 		Short: "Save a proof, or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from
 the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is
-the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by
-a number, where 1 is the newest. The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
+the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, by
+the ID under which it waited, or by a number: on your own machine 1 is the newest, and in a region it is an entry.
+The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
 the tokens and the digests of the texts. With --session, bundle saves the attested state of a session instead.
 
 "bizra verify" checks a bundle. It needs only the federation document.

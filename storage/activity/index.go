@@ -55,7 +55,7 @@ CREATE TABLE calls (
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
 	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
 	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
-	request  TEXT                 -- short id of a call that has asked
+	request  TEXT                 -- short id of a call that has asked, or has used its approval
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;

@@ -190,7 +190,7 @@ func (j fromJSON) Scan(column any) error {
 	return json.Unmarshal([]byte(text), j.into)
 }
 
-// Get returns a call by its [wire.Call.ID], or by the short id with which it has asked.
+// Get returns a call by its [wire.Call.ID], or the newest attempt that has asked or run under a short id.
 // The error matches [ErrNotFound] if there is none.
 func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 	where := "record = ?"

@@ -54,14 +54,17 @@ func (r *Row) addWait(entry *fsm.Entry, claimed string) {
 }
 
 // findWaiting returns the newest attempt that an approval would be for, or nil. It considers only an agent and its
-// replicas, because another agent could name the same call in its proofs. If agentID is "", it considers all agents.
+// replicas, because another agent could name the same call in its proofs.
+//
+// If agentID is "", it considers the attempts that the machine's log has shown so far. The ledger may have a later one
+// already, which an answer in the log is not about.
 func (w *Writer) findWaiting(agentID, awaits string) *Row {
-	return w.find(`WHERE awaits = ?1 AND (?2 = '' OR agent = ?2 OR call ->> 'replicas' = ?3)`,
+	return w.find(`WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR call ->> 'replicas' = ?3)`,
 		short(awaits), agentID, w.agents[agentID].replicas)
 }
 
 // Answer changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "", it
-// considers all agents.
+// considers those in the machine's log.
 func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
 	return w.Change(w.findWaiting(agentID, awaits), func(r *Row) {
 		r.Granted = false

@@ -107,6 +107,10 @@ func TestOnlyReplicasShareAWait(t *testing.T) {
 			return w.Add(time.Now(), &Row{Used: waitingCall, Call: wire.Call{AgentID: "bot-1", Decision: wire.CallApproved}})
 		})
 		x.expect("a replica ran it", wire.CallAsked, wire.CallAsked, wire.CallWaiting, wire.CallApproved)
+
+		if call, err := x.Get(x.t.Context(), wire.ShortID(waitingCall)); err != nil || call.Decision != wire.CallApproved {
+			x.t.Errorf("the short id gives %+v (%v), want the attempt that ran", call, err)
+		}
 	})
 }
 

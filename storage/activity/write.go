@@ -35,7 +35,7 @@ type Row struct {
 	Replicas string `json:"replicas,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
-	Used    string `json:"-"`                 // call id of the signed approval that this attempt used
+	Used    string `json:"used,omitempty"`    // call id of the signed approval that this attempt used
 }
 
 // LineKey returns the key that a line in a machine's log shares with its proof, or "" without an id.
@@ -295,7 +295,7 @@ func (w *Writer) save(row *Row) error {
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
 		?, nullif(?, ''))`,
 		row.Ran, row.Number, row.AgentID, row.Decision, text.String(), row.Entry, row.Record, row.Line,
-		short(row.Head), short(row.Awaits), ends, wire.ShortID(row.Request))
+		short(row.Head), short(row.Awaits), ends, wire.ShortID(cmp.Or(row.Request, row.Used)))
 	w.count(row, 1)
 	return w.err
 }

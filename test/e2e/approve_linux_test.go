@@ -180,7 +180,7 @@ func TestApprove(t *testing.T) {
 	if !u.passes(reset) {
 		t.Errorf("after its approval, %s is denied", reset)
 	}
-	check.Eventually(t, Patience, "the log has the two attempts that asked, and one approved call with its signer and its entry", func() bool {
+	check.Eventually(t, Patience, "the log has the attempt that asked, and one approved call with its signer and its entry", func() bool {
 		var decisions []string
 		var last client.Call
 		for line := range strings.Lines(u.must("log", "--json")) {
@@ -190,11 +190,11 @@ func TestApprove(t *testing.T) {
 			}
 			decisions = append(decisions, last.Decision)
 		}
-		return slices.Equal(decisions, []string{client.CallAsked, client.CallAsked, client.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
+		return slices.Equal(decisions, []string{client.CallAsked, client.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
 	})
 	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
 		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))
-		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 2 && !strings.Contains(log, "denied")
+		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 1 && !strings.Contains(log, "denied")
 	})
 
 	id = u.waits(publish)
@@ -294,7 +294,7 @@ func TestApproveInTheBrowser(t *testing.T) {
 	b = newBrowser(t, u.open())
 	for path, want := range map[string]string{
 		"/activity":       reset,
-		"/activity/" + id: "This attempt did not run",
+		"/activity/" + id: `href="/approvals#` + id,
 		"/models":         "connection refused",
 	} {
 		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {
