@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/hook/agentcli"
@@ -124,6 +125,9 @@ func (opts *logShowOptions) findProofs(cmd *cobra.Command, name string) (*client
 // user named a node.
 func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, error) {
 	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err == nil {
+		return opts.openCalls(cmd)
+	}
+	if len(name) == wire.ShortIDDigits { // a region knows these ids too
 		return opts.openCalls(cmd)
 	}
 

@@ -455,6 +455,10 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 		row.addWait(entry, meta.Awaits)
 		row.Replicas = w.registrationOf(view, row.AgentID).replicas
 	}
+	// The rest of the receipt's message tells a programmer how to ask, which this call has done.
+	if row.Request != "" {
+		row.Message = receipt.RuleMessage
+	}
 	if to == session.Computing && receipt.Code == pci.Success && row.Decision != wire.CallDenied {
 		row.Head = receipt.Head
 		if receipt.Ruling != nil && receipt.Ruling.Approval == outcome.ApprovalSigned {

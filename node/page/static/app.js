@@ -23,6 +23,7 @@ function show(next, live) {
   document.title = next.title
   for (const part of $$('[data-live]')) {
     const is = next.getElementById(part.id)
+    for (const fold of $$('details[id]', part)) next.getElementById(fold.id)?.toggleAttribute('open', fold.open)
     if (!is || is.isEqualNode(part) || live && busy(part)) continue
     if (live && part.id === 'log') for (const row of $$('tbody tr', is)) row.classList.toggle('new', !document.getElementById(row.id))
     const scrolled = part.firstElementChild?.scrollTop
