@@ -143,6 +143,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 			Home:    dir,
 			Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
 			Join:    join,
+			HTTP:    node.HTTPDisabled, // a simulated node has an API only if its scenario needs one
 			Env:     env,
 			Version: "test",
 		})
