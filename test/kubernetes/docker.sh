@@ -12,7 +12,7 @@ trap 'docker rm --force --volumes $demo; compose down --volumes' EXIT
 
 # printed PATTERN COMMAND… waits until a command prints something that matches, and prints that.
 printed() {
-	local end=$((SECONDS + 180))
+	local end=$((SECONDS + 90))
 	until grep -Eo -m 1 "$1" <<<"$("${@:2}" 2>&1)"; do
 		((SECONDS < end)) || { echo "FAIL: \`${*:2}\` does not print $1" >&2 && "${@:2}" >&2; return 1; }
 		sleep 1
@@ -28,10 +28,10 @@ docker stop $demo
 
 echo "=== Compose"
 compose up --detach eu-1
-bizra login "$(printed 'bz1f\S+' compose logs eu-1)"
+bizra login "$(printed 'bz1\S+' compose logs eu-1)"
 
 bizra invite voter --uses 2 --yes >invited 2>&1 &
-BIZRA_INVITATION=$(printed 'bz1v\S+' cat invited) compose up --detach
+BIZRA_INVITATION=$(printed 'bz1\S+' cat invited) compose up --detach
 printed '3 voters; one may fail' cat invited
 
 bizra keygen --out agent.key
