@@ -413,7 +413,7 @@ def test_claude_governs_a_subagent():
 def test_claude_calls_with_one_id_do_not_share_an_approval():
     options = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(setting_sources=[]))
     [hook] = options.hooks["PreToolUse"][0].hooks
-    event = {"session_id": "s", "tool_use_id": "same", "cwd": str(Path.cwd()), "tool_name": "refund", "tool_input": {"amount": 900}}
+    event = {"session_id": "s", "tool_use_id": "same", "cwd": str(Path.cwd()), "tool_name": "refund", "tool_input": LARGE}
 
     async def refusal():
         return (await hook(event, None, None)).get("hookSpecificOutput", {}).get("permissionDecisionReason")
