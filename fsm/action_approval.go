@@ -121,7 +121,9 @@ func (p *approval) covers(act *parsedAction, asked *callState) bool {
 	case p.Effects != digestOfEffects(w.effects):
 		return false
 	case p.Request != 0:
-		return p.Request == asked.Entry && asked.Terms == act.terms()
+		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
+		sameTerms := asked.Terms == act.work.terms(act.name) || asked.Terms == act.work.terms(action.SessionTransition)
+		return p.Request == asked.Entry && sameTerms
 	}
 
 	// Without a request, only the effects are bound, and no time has run. The id of a memory binds all of it.

@@ -44,7 +44,7 @@ type request struct {
 	Agent   string   // agent_id of the replica that asked
 	Entry   int64    // index of the entry that asked
 	Effects [32]byte // their digest
-	Terms   [32]byte // see [parsedAction.terms]
+	Terms   [32]byte // see [work.terms]
 	Memory  bool
 	// Rules are the names of the rules that asked. Who may approve follows the rules in force, so that operators can
 	// correct the name of a team while calls wait.
@@ -163,9 +163,8 @@ func (w *work) readRequest(data *pci.Object) {
 }
 
 // terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
-func (a *parsedAction) terms() [32]byte {
-	w := &a.work
-	text := fmt.Appendf(nil, "%s\n%x\n%x\n", a.name, w.toolName(), digestOfEffects(w.effects))
+func (w *work) terms(actionName string) [32]byte {
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.toolName(), digestOfEffects(w.effects))
 	for _, given := range w.amounts {
 		text = fmt.Appendf(text, "%x=%d\n", given.argument, given.millionths)
 	}
@@ -220,7 +219,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 		Agent:          eval.sender.agent.ID,
 		Entry:          m.log.Size(),
 		Effects:        digestOfEffects(w.effects),
-		Terms:          eval.act.terms(),
+		Terms:          w.terms(eval.act.name),
 		Memory:         eval.act.name == action.MemoryStore,
 		Rules:          w.askingNames(),
 		DeadlineMillis: eval.at.log + w.waitMillis(),

@@ -193,7 +193,8 @@ func FuzzHome(f *testing.F) {
 		tamper(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
 		for _, row := range []string{
 			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
-			"outbox VALUES (1, 'a.b', 's', ?1, ?1)", "pending VALUES ('kkkk', 's', '" + call.pendingKey() + "', ?)",
+			"outbox VALUES (1, 'a.b', 's', ?1, ?1)",
+			"pending VALUES ('kkkk', 's', '" + call.pendingKey() + "', ?, 'Bash')",
 		} {
 			tamper(t, h, "REPLACE INTO "+row, text)
 		}

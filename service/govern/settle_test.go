@@ -109,13 +109,13 @@ const ofOtherActions = `SUCCESS REJECT_QUORUM_FAILED REJECT_ADL_GINI_EXCEEDED RE
 	voter-exists voter-unknown voter-id-spent too-many-voters last-voter needs-quorum one-region version-not-next
 	self-registered document-differs
 	memory-unknown memory-exists memory-expired memory-scope-differs memory-gone memory-history-full
-	memory-of-another-owner
+	memory-of-another-owner memory-of-another-team rules-changed rules-not-newer
 	child-exists child-unknown child-removed too-many-children child-too-large child-too-many-regions child-is-parent
 	children-only child-key-differs child-version-not-next child-adoption-invalid child-adoptions-spent child-quota
 	anchor-certificate-invalid anchor-of-another-ledger anchor-of-another-generation anchor-document-differs
 	anchor-not-newer anchor-not-extending
 	approval-until-out-of-range approval-rule-unknown approval-limit-reached no-approver approves-itself
-	approves-another-owner
+	approves-another-owner approver-not-demanded approval-not-once request-unknown request-differs
 	heads-differ-in-state head-not-a-tip state-hash-not-a-head ancestor-not-found`
 
 // declaredReasons returns the constants of the state machine whose names begin with "reason".

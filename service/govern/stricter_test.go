@@ -32,13 +32,14 @@ func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 	reported, err := newHome(t, n.URL).Refresh(t.Context())
 	succeed(t, err)
 
+	open := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 	agent := settings.Alone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		URL:      n.URL,
 		Client:   &http.Client{},
 		Region:   reported.Region,
-		Document: fsmtest.New(1, 1, fsmtest.Rules).Document,
+		Document: fsmtest.New(1, 1, fsmtest.Rules, open).Document,
 	}
 	home, err := OpenAlone(t.Context(), t.TempDir()+"/volume", agent)
 	succeed(t, err)

@@ -120,6 +120,13 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 		t.Error("the result does not say that a secret was masked")
 	}
 
+	region := g.Connect(client.Config{})
+	defer region.Close()
+	join := operate.SetTeams(g.AgentID("a"), []string{"a"})
+	if _, err := join.Submit(t.Context(), region, client.Operator(n.Operator)); err != nil {
+		t.Fatal(err)
+	}
+
 	remember(t, s, Note{Text: "use ghp_" + token, Scope: "team:a"})
 	if holds(n.Home(), token) || holds(g.Dir, token) {
 		t.Error("a file has the token")

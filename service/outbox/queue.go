@@ -378,11 +378,11 @@ func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*c
 // denies predicts whether the region refuses a step by its rules. The call may have been judged by older ones.
 func (s *itemSigner) denies(step store.Step) bool {
 	var data struct {
-		Tool, Approval string
-		Effects        []effect.Effect
-		Cleared        []string
-		Request        json.RawMessage
-		Meta           struct{ Verdict string }
+		Tool, Operation, Approval string
+		Effects                   []effect.Effect
+		Cleared                   []string
+		Request                   json.RawMessage
+		Meta                      struct{ Verdict string }
 	}
 	if step.To != StateComputing || json.Unmarshal(step.Data, &data) != nil {
 		return false
@@ -390,7 +390,7 @@ func (s *itemSigner) denies(step store.Step) bool {
 
 	verdict := effect.Decide(s.policy.Rules, effect.Call{
 		Who:     s.queue.who,
-		Tool:    data.Tool,
+		Tool:    cmp.Or(data.Tool, data.Operation),
 		Effects: data.Effects,
 		Clears:  func(rule *effect.Rule) bool { return slices.Contains(data.Cleared, rule.When.ID) },
 		Fits:    func(*effect.Rule) bool { return data.Meta.Verdict != wire.VerdictDenied },
