@@ -79,13 +79,14 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 		t.Fatalf("the posted id finds %+v, %v; want one call", inbox, err)
 	}
 	person := client.Operator(fed.Operators["a"])
-	_, err = c.Reject(t.Context(), &inbox[0], "no such order", person)
+	rejected, err := c.Reject(t.Context(), &inbox[0], "no such order", person)
 	succeed(err)
 	read(outcome.RequestRejected, text.Text, "no such order")
 
 	operator := fed.Operator("a", time.Now().UnixMilli())
-	for _, author := range []string{"bot", person.AgentID} {
-		succeed(submit(operator.Sign(action.TextErase, map[string]any{"region": "a", "agent_id": author}, "")).Err())
-	}
+	reasons, err := c.Texts(t.Context(), rejected.Digest, "")
+	succeed(err)
+	both := []any{call, fmt.Sprintf("%x", reasons[0].Sum())}
+	succeed(submit(operator.Sign(action.TextErase, map[string]any{"region": "a", "texts": both}, "")).Err())
 	read(outcome.RequestRejected, "", "")
 }

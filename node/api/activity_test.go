@@ -116,7 +116,7 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			{"/v1/activity/" + ids[4], 404, "not yet"},
 			{"/v1/sessions/alice/trace", 404, "not yet"},
 			{"/ledger", 200, "This answer is 1h"},
-			{"/approvals", 200, "This answer is 1h"},
+			{"/approvals", 200, "Nothing waits"}, // it reads the state, and not the index
 			{"/sessions/alice", 404, "This answer is 1h"},
 		} {
 			w := call(behind, "GET", c.target, "")
