@@ -91,7 +91,9 @@ func (w *Writer) answer(view *fsm.View, entry *fsm.Entry) error {
 	row := w.findWaiting(agentID, text(data, "call"))
 
 	// The log of this machine was read first. It may have a later attempt already, or this answer.
-	isLater := row != nil && !approves && (row.Entry == nil || *row.Entry > entry.Index)
+	// Only an approval that names no request can come before the entry of its attempt.
+	mayComeFirst := approves && number(data, "request") == 0
+	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
 		row = w.find(`WHERE entry = ? AND agent = ? AND call ->> 'request' = ?`,
 			number(data, "request"), agentID, text(data, "call"))
