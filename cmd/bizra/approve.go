@@ -18,9 +18,11 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/approval"
+	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -191,7 +193,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 		return listWaiting(cmd, desks)
 	}
 
-	desk, call, err := desks.Find(cmd.Context(), args[0])
+	desk, call, err := desks.Find(cmd.Context(), waitingID(args[0]))
 	switch {
 	case err == nil:
 		return opts.decide(cmd, desk, call)
@@ -202,6 +204,20 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	default:
 		return withAdviceOnID(err, args)
 	}
+}
+
+// waitingID returns the id under which an attempt of this machine's `bizra log` waits. Any other id stays as it is.
+func waitingID(id string) string {
+	gov, err := userdir.OpenGovernor()
+	if err != nil || len(id) >= wire.ShortIDDigits {
+		return id
+	}
+
+	attempt, err := calllog.Find(gov, func(line *store.LogLine) bool { return line.ID == id })
+	if err != nil || attempt == nil {
+		return id
+	}
+	return cmp.Or(attempt.Waiting, id)
 }
 
 // withAdviceOnID says where else to look for an id under which no call waits.
