@@ -228,7 +228,7 @@ func withAdviceOnID(err error, args []string) error {
 	}
 
 	switch id := args[0]; {
-	case isHex(id) && len(id) != wire.ShortIDDigits:
+	case isHex(id) && len(id) != wire.ShortIDDigits && strings.Trim(id, "0123456789") != "": // a number is an entry
 		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
 			err, id)
 	case notWaiting:

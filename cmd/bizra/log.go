@@ -104,7 +104,7 @@ func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
 	f.StringVar(&opts.until, "until", "", "only calls that ran before this time")
 	f.StringVar(&opts.recordedSince, "recorded-since", "",
 		"only calls that the region recorded since this time, whenever they ran")
-	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, or agent_id")
+	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, invitation or agent_id")
 	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
 	f.StringVar(&opts.effect, "effect", "",
 		"only calls whose effects have these words, such as delete, secret or production")
@@ -206,6 +206,10 @@ func noteNoCalls(cmd *cobra.Command) {
 			text = "No calls match."
 		}
 	})
+
+	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
+		text += " Outside the constitution, a rule's name begins with its layer, as in region/" + visible(rule) + "."
+	}
 	note(cmd, "%s", text)
 }
 

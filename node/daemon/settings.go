@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/bizra/bizra/internal/typo"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 )
@@ -177,7 +178,7 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 	var near []string
 	name = strings.ToLower(name)
 	flags.VisitAll(func(f *pflag.Flag) {
-		if isSetting(f) && (strings.HasPrefix(f.Name, name) || withinEdits(name, f.Name, 2)) {
+		if isSetting(f) && (strings.HasPrefix(f.Name, name) || typo.Near(name, f.Name)) {
 			near = append(near, f.Name)
 		}
 	})
@@ -186,17 +187,6 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 		return ""
 	}
 	return "; did you mean " + strings.Join(near, " or ") + "?"
-}
-
-// withinEdits reports whether n insertions, deletions or replacements of a byte can turn a into b.
-func withinEdits(a, b string, n int) bool {
-	switch {
-	case a == "" || b == "":
-		return len(a)+len(b) <= n
-	case a[0] == b[0]:
-		return withinEdits(a[1:], b[1:], n)
-	}
-	return n > 0 && (withinEdits(a[1:], b, n-1) || withinEdits(a, b[1:], n-1) || withinEdits(a[1:], b[1:], n-1))
 }
 
 // check looks for mistakes in this setting, and returns an error with its source.

@@ -150,6 +150,9 @@ func firstIssue(issues *cel.Issues) error {
 	if strings.HasPrefix(message, "undeclared reference") {
 		message += ": the variables are " + strings.Join(variableNames(), ", ")
 	}
+	if strings.Contains(message, "input 'and'") || strings.Contains(message, "input 'or'") {
+		message += `: write && for "and", and || for "or"`
+	}
 	return fmt.Errorf("column %d: %s", max(issue.Location.Column(), 0)+1, message)
 }
 

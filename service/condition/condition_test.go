@@ -89,6 +89,7 @@ func TestHolds(t *testing.T) {
 func TestCheck(t *testing.T) {
 	for text, want := range map[string]string{
 		`tool == "a" && amount > 5`:             "column 16: undeclared reference to 'amount': the variables are tool",
+		`args.a or args.b`:                      `|| for "or"`,
 		`tool > 5`:                              "no matching overload",
 		`size(tool)`:                            "must be true or false",
 		`tool.matches("(")`:                     "missing closing )",

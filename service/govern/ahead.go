@@ -166,7 +166,7 @@ func excessIn(proof *store.Proof) string {
 	if excess := proof.Ruling.Above; excess != nil {
 		return "The call is above the limit: " + excess.String() + "."
 	}
-	return "The region says: " + proof.Message + "."
+	return "The region says: " + sentence(proof.Message)
 }
 
 // overrule replaces the decision of an attempt by one that only the region could make.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -107,7 +108,10 @@ func (j *RuleDecision) reason() string {
 	if j.Part != "" {
 		part = "`" + calltext.OneLine(j.Part, partShownMax) + "`"
 	}
-	return fmt.Sprintf("The rule %s %s %s. %s", j.Rule, verb, part, j.Message)
+	return strings.TrimSpace(fmt.Sprintf("The rule %s %s %s. %s", j.Rule, verb, part, j.Message))
 }
+
+// sentence ends a message of the region with one period, whether or not it has one.
+func sentence(message string) string { return strings.TrimSuffix(message, ".") + "." }
 
 const partShownMax = 300

@@ -105,7 +105,8 @@ func (g *Governor) needSignature(ctx context.Context, att *attempt) (Decision, e
 		return g.wait(att, " A person approved this call, but the approval could not be used.")
 	case lacksApproval(&proof):
 		// Usually another replica was faster. This attempt would be a second run, so it asks again.
-		return g.wait(att, " A person approved this call, but the region refused the approval: "+proof.Message+".")
+		why := sentence(proof.Message)
+		return g.wait(att, " A person approved this call, but the region refused the approval: "+why)
 	}
 	return g.deniedByRegion(att, &proof), nil
 }
@@ -163,7 +164,7 @@ func (q *inquiry) whyHopeless() string {
 }
 
 func refusedRequest(refusal string) string {
-	return "The region does not let this call wait for a person: " + refusal + "."
+	return "The region does not let this call wait for a person: " + sentence(refusal)
 }
 
 // howToGoOn tells the agent who must do what.

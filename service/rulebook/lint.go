@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/typo"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/govern"
@@ -68,9 +69,10 @@ func (f *File) lint() (problems constitution.Problems) {
 
 		lint := ruleLint{file: f, index: i, rule: &rule}
 		lint.selectors(all.Labels)
+		lint.spelling()
 		lint.condition(uses)
 		lint.overlaps(all.Rules)
-		lint.exemption(plain)
+		lint.exemption(plain, forAll)
 	}
 	return problems
 }
@@ -100,12 +102,31 @@ func (l ruleLint) selectors(labels map[string][]string) {
 			l.warn(field, "the label %s can never match: give it patterns under labels", label)
 		}
 	}
+}
 
+// typoBytesMin is the length from which two tools with nearly the same name are rarely meant to be different ones.
+const typoBytesMin = 5
+
+// spelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
+func (l ruleLint) spelling() {
+	if argument, hasPrefix := strings.CutPrefix(l.rule.Above.Sum, "args."); hasPrefix {
+		l.warn("above", "sum is the name of an argument, not a condition: write sum: %s", argument)
+	}
+
+	field := string(l.rule.Decision)
 	declared := slices.Sorted(maps.Keys(l.file.Policy.Tools))
-	for _, tool := range match.Tool {
-		similar := slices.IndexFunc(declared, func(name string) bool { return strings.EqualFold(name, tool) })
-		if similar >= 0 && !slices.Contains(declared, tool) {
-			l.warn(field, "%s can never match the tool %s: upper and lower case differ", tool, declared[similar])
+	for _, tool := range l.rule.Match.Tool {
+		if slices.Contains(declared, tool) || strings.HasSuffix(tool, "*") {
+			continue
+		}
+
+		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
+		for _, name := range declared {
+			if strings.EqualFold(name, tool) {
+				l.warn(field, "%s can never match the tool %s: upper and lower case differ", tool, name)
+			} else if mayBeTypo && typo.Near(name, tool) {
+				l.warn(field, "the constitution declares no tool %s: did you mean %s?", tool, name)
+			}
 		}
 	}
 }
@@ -153,8 +174,8 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 }
 
 // exemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
-// payment. plain has only the rules that apply to everybody and always.
-func (l ruleLint) exemption(plain *govern.Judge) {
+// payment. forAll has the rules that apply to everybody and always, and plain judges by these.
+func (l ruleLint) exemption(plain *govern.Judge, forAll []effect.Rule) {
 	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
 	if l.rule.Decision != effect.Ask || !exempts {
 		return
@@ -168,6 +189,19 @@ func (l ruleLint) exemption(plain *govern.Judge) {
 			layer, _ := effect.SplitName(ruled.Rule)
 			l.warn("ask", "the other calls of %s wait too, by rule %s: to let them pass, replace that rule in the "+
 				"%s's layer", tool, ruled.Rule, layer)
+			return
+		}
+	}
+
+	// A rule that names no verb also selects reads, but its author is surprised about the other calls.
+	for _, other := range forAll {
+		if len(l.rule.Match.Does) == 0 && len(other.Match.What) > 0 {
+			other.Match.Does = nil
+		}
+		if other.Decision == effect.Ask && covers(&other.Match, &l.rule.Match) {
+			layer, _ := effect.SplitName(other.Name)
+			l.warn("ask", "calls that this rule exempts can wait too, by rule %s: to let them pass, replace that "+
+				"rule in the %s's layer", other.Name, layer)
 			return
 		}
 	}

@@ -446,6 +446,7 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	row.decide(&receipt, data, to)
 	row.addInference(entry)
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	row.Replicas = w.registrationOf(view, row.AgentID).replicas
 	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
 	row.Generation = w.generationOf(entry)
 
@@ -453,7 +454,6 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	w.score(&receipt, at)
 	if row.Decision == wire.CallWaiting {
 		row.addWait(entry, meta.Awaits)
-		row.Replicas = w.registrationOf(view, row.AgentID).replicas
 	}
 	// The rest of the receipt's message tells a programmer how to ask, which this call has done.
 	if row.Request != "" {

@@ -37,7 +37,7 @@ func facet(kind rune, value string) string {
 	return string(kind) + strconv.FormatUint(h.Sum64(), 16)
 }
 
-func facetsOf(c *wire.Call) string {
+func facetsOf(c *Row) string {
 	words := []string{facet(facetDecision, c.Decision)}
 	add := func(kind rune, values ...string) {
 		for _, v := range values {
@@ -47,7 +47,8 @@ func facetsOf(c *wire.Call) string {
 		}
 	}
 
-	add(facetAgent, c.AgentID, c.Agent)
+	sharedName := c.Replicas[strings.LastIndex(c.Replicas, " ")+1:]
+	add(facetAgent, c.AgentID, c.Agent, sharedName)
 	add(facetPerson, c.Person)
 	add(facetApprover, c.Approver, c.ApprovedBy)
 	add(facetTool, c.Tool)

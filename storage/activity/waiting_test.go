@@ -138,3 +138,16 @@ func TestALogLineKeepsWhatTheLedgerKnows(t *testing.T) {
 		})
 	}
 }
+
+func TestTheSharedNameFindsAllReplicas(t *testing.T) {
+	withIndex(t, func(x waitingIndex) {
+		x.ask("bot-1")
+		x.ask("bot-2")
+		x.ask("eve")
+
+		page, err := x.List(x.t.Context(), wire.ActivityQuery{Agent: "bot"})
+		if err != nil || len(page.Calls) != 2 {
+			x.t.Errorf("listed the calls of bot: got %+v (%v), want those of its two replicas", page, err)
+		}
+	})
+}

@@ -31,7 +31,7 @@ type Row struct {
 	Head string `json:"head,omitempty"`
 	// Awaits is the call id that an approval would have; empty unless the call is open or has expired.
 	Awaits string `json:"awaits,omitempty"`
-	// Replicas is the owner and the name that the agent shares with its replicas; only set with Awaits.
+	// Replicas is the owner and the name that the agent shares with its replicas, with a space between them.
 	Replicas string `json:"replicas,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
@@ -78,7 +78,7 @@ type Writer struct {
 
 type indexed struct{ facets, text string }
 
-func indexedOf(c *wire.Call) indexed { return indexed{facetsOf(c), textOf(c)} }
+func indexedOf(r *Row) indexed { return indexed{facetsOf(r), textOf(&r.Call)} }
 
 // count is the key of the table counts.
 type count struct {
@@ -246,7 +246,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	w.lastNumber = r.Number
 	w.lastRan = max(w.lastRan, r.Ran)
 
-	w.words[r.Ran] = indexedOf(&r.Call)
+	w.words[r.Ran] = indexedOf(r)
 	return w.save(r)
 }
 
@@ -317,10 +317,10 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 		return w.err
 	}
 
-	was := indexedOf(&r.Call)
+	was := indexedOf(r)
 	w.count(r, -1)
 	change(r)
-	if is := indexedOf(&r.Call); is != was {
+	if is := indexedOf(r); is != was {
 		if _, added := w.words[r.Ran]; added {
 			w.words[r.Ran] = is
 		} else {

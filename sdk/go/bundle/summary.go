@@ -16,7 +16,7 @@ import (
 const textBytesMax = 200
 
 // keyedDigest matches what the guard signs in place of an input that it does not share.
-var keyedDigest = regexp.MustCompile(`^\{"digest":"[\w:-]+","ref":"[\w.:-]+"\}$`)
+var keyedDigest = regexp.MustCompile(`^\{"digest":"[\w:-]+","ref":"[\w.:-]+"(,"tool":"[\w.:-]+")?\}$`)
 
 // Summary says for people what a valid bundle proves. What contains words that the proof's sender has chosen, so
 // escape it before you print it.

@@ -21,6 +21,7 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 		{`{"command":"ls","cwd":"/"}`, true, `run "{\"command\":\"ls\",\"cwd\":\"/\"}"` + session},
 		{`{"command":"rm","command":"ls"}`, true, `run "{\"command\":\"rm\",\"command\":\"ls\"}"` + session},
 		{`{"digest":"ab","ref":"c"}`, true, "run, whose input stayed on the agent's machine" + session},
+		{`{"digest":"ab","ref":"c","tool":"d"}`, true, "run, whose input stayed on the agent's machine" + session},
 		{"x\nsigned  by all", true, `run "x\nsigned  by all"` + session},
 	} {
 		text := detached.Text{Text: c.input}
