@@ -116,6 +116,7 @@ func TestFormOfAMemory(t *testing.T) {
 		"many sources":     note("person", "x", "sources", sources),
 		"a source twice":   note("person", "x", "sources", []any{callID(1), callID(1)}),
 		"words as sources": note("person", "x", "sources", []any{"my notes"}),
+		"the year 10000":   note("person", "x", "until", 253_402_300_800_000),
 		"until 0":          note("person", "x", "until", 0),
 		"its own effects":  note("team:x", "x", "effects", []any{}),
 	} {

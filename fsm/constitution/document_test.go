@@ -441,3 +441,12 @@ func FuzzParseCanonical(f *testing.F) {
 		}
 	})
 }
+
+func TestATrialReplacesNoRule(t *testing.T) {
+	const text = "version: 4\nextends: default\nrules: [{name: %s, ask: {what: money}, trial: true}]"
+	for name, want := range map[string]string{"payment": "would switch off", "payment-next": "<nil>"} {
+		if _, err := constitution.Parse(fmt.Appendf(nil, text, name)); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("a trial with the name %s gives %v, want %s", name, err, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package constitution
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -44,4 +45,18 @@ func addRules(rules, others []effect.Rule) []effect.Rule {
 		}
 	}
 	return rules
+}
+
+// checkTrials reports a rule on trial that would replace a built-in one, because then neither would be enforced.
+func (r *reader) checkTrials(list *node, rules, builtIn []effect.Rule) {
+	if len(r.problems) > 0 {
+		return // the rules may not line up with the list
+	}
+
+	for i, rule := range rules {
+		if rule.Trial && slices.ContainsFunc(builtIn, func(o effect.Rule) bool { return o.Name == rule.Name }) {
+			r.fault(list.values[i], fmt.Sprintf("rules[%d].trial", i),
+				"would switch off the built-in rule %s: give this rule another name during its trial", rule.Name)
+		}
+	}
 }

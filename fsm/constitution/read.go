@@ -141,6 +141,7 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 
 	doc.Rules = parser.readRules(m.get("rules"), effect.FederationLayer, doc.Labels)
 	if base != nil {
+		parser.checkTrials(m.get("rules"), doc.Rules, base.Rules)
 		doc.Rules = addRules(doc.Rules, base.Rules)
 	}
 

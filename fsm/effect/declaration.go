@@ -57,19 +57,53 @@ func (d *Declaration) Validate() error {
 // Declarations has a declaration for each name of a tool, or beginning of a name with a * after it.
 type Declarations map[string]Declaration
 
-// Find returns the declaration for a tool's name, or else that of the longest pattern that matches, or nil.
+// Find returns the declaration for a tool's name, or else that of the longest pattern that matches, or nil. One that
+// [Declaration.onlyKeeps] is completed by the next.
 func (all Declarations) Find(tool string) *Declaration {
 	if len(all) == 0 {
 		return nil
 	}
-	if exact, found := all[tool]; found {
-		return &exact
-	}
 
+	var found *Declaration
+	if exact, has := all[tool]; has {
+		found = &exact
+	}
 	for length := len(tool); length >= 0; length-- {
-		if declared, found := all[tool[:length]+"*"]; found {
-			return &declared
+		if wider, has := all[tool[:length]+"*"]; has {
+			found = found.Over(new(wider))
 		}
 	}
-	return nil
+
+	// A client may correct the case of a name. Other declarations could weaken the guard for another tool.
+	if (found == nil || found.onlyKeeps()) && all.paysInAnyCase(tool) {
+		return found.Over(&Declaration{Does: "pays"})
+	}
+	return found
+}
+
+func (all Declarations) paysInAnyCase(tool string) bool {
+	for pattern, declared := range all { //detlint:allow the result does not depend on the order
+		if declared.Does == "pays" && matchesInAnyCase(pattern, tool) {
+			return true
+		}
+	}
+	return false
+}
+
+// onlyKeeps reports whether a declaration names arguments to keep, and says nothing about what its tool does.
+func (d *Declaration) onlyKeeps() bool {
+	return len(d.Keep) > 0 && d.Does == "" && len(d.Arguments) == 0
+}
+
+// Over returns what counts if d has priority over another declaration. Either may be nil.
+func (d *Declaration) Over(other *Declaration) *Declaration {
+	switch {
+	case d == nil:
+		return other
+	case other == nil || !d.onlyKeeps():
+		return d
+	}
+
+	// Otherwise `keep` for a new rule would turn a payment into an unknown tool, about which no rule asks.
+	return &Declaration{Does: other.Does, Arguments: other.Arguments, Keep: d.Keep}
 }

@@ -107,10 +107,37 @@ func (m *Match) selectsAgent(who *Who) bool {
 	return named && !slices.ContainsFunc(m.UnlessWho, who.Is)
 }
 
+// selectsTool ignores the case in Tool, because some clients run refund if a model asks for Refund. An exemption is
+// only for the exact name.
 func (m *Match) selectsTool(tool string) bool {
+	mayBeTool := func(pattern string) bool { return matchesInAnyCase(pattern, tool) }
 	isTool := func(pattern string) bool { return NameMatches(pattern, tool) }
-	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, isTool)
+
+	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, mayBeTool)
 	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
+}
+
+// matchesInAnyCase is [NameMatches], but ignores the case of ASCII letters. Unicode's tables change with Go's version.
+func matchesInAnyCase(pattern, name string) bool {
+	prefix, isOpen := strings.CutSuffix(pattern, "*")
+	if len(name) < len(prefix) || (!isOpen && len(name) > len(prefix)) {
+		return false
+	}
+
+	// Names often begin alike, so the last letters decide soonest.
+	for i := len(prefix) - 1; i >= 0; i-- {
+		if lowerASCII(prefix[i]) != lowerASCII(name[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+func lowerASCII(letter byte) byte {
+	if 'A' <= letter && letter <= 'Z' {
+		return letter - 'A' + 'a'
+	}
+	return letter
 }
 
 // selectsEffect takes the effect's labels as a sorted list.

@@ -31,6 +31,9 @@ const (
 	VersionsMax  = 64 // a memory and those that it replaced; this bounds the work of forgetting them
 )
 
+// untilMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a memory.
+const untilMax = 253_402_300_799_999
+
 // storedPerByte is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their index.
 const storedPerByte = 16
 
@@ -126,8 +129,8 @@ func ReadStore(data *pci.Object) Store {
 		}
 	}
 
-	if data.Has("until") && store.Until <= 0 {
-		data.Fault("data.until must be a time in Unix milliseconds")
+	if data.Has("until") && (store.Until <= 0 || store.Until > untilMax) {
+		data.Fault("data.until must be a time in Unix milliseconds, before the year 10000")
 	}
 	return store
 }

@@ -292,11 +292,11 @@ func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 func TestNoExpiryMakesAnAnswerUnreadable(t *testing.T) {
 	m := newMemories(t)
 	m.store("alice", "team:shop", "honest", "")
-	id, send := m.announce("bob", "team:shop", "hostile", "", 1<<53-1)
+	id, send := m.announce("bob", "team:shop", "hostile", "", 253_402_300_799_999) // the region takes no later time
 	send()
 	s, alice := m.serve(api.Config{}), visitor{peer: fsmtest.Key("agent-alice")}
 	if got := alice.recalled(s, `{}`) + ", " + alice.recalled(s, "/"+id); got != "hostile honest, hostile" {
-		t.Errorf("beside a memory that expires after the year 9999, a search and a history give %q", got)
+		t.Errorf("beside a memory that expires in the year 9999, a search and a history give %q", got)
 	}
 }
 

@@ -80,7 +80,7 @@ func shortened(v any, limit int) any {
 func NodeRefuses(text string) bool { return secret.In(string(pci.AppendString(nil, text))) }
 
 // MaskedInFull returns valid JSON without its secrets. Unlike [MaskedInput], it cuts no text and rounds no number,
-// because a person signs the result. It returns nil for anything else.
+// and it says where it hides something, because a person signs the result. It returns nil for anything else.
 func MaskedInFull(text json.RawMessage) json.RawMessage {
 	var rounded, exact any
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -90,26 +90,39 @@ func MaskedInFull(text json.RawMessage) json.RawMessage {
 	}
 
 	_ = json.Unmarshal(text, &rounded) // a number that is out of range becomes nil, and is restored like the others
-	return homefile.Encode(withExactNumbers(secret.MaskValue(rounded), exact))
+	return homefile.Encode(forApprover(secret.MaskValue(rounded), exact, false))
 }
 
-// withExactNumbers replaces the numbers in a masked value by those in the same places of the original.
-func withExactNumbers(masked, exact any) any {
-	switch masked := masked.(type) {
-	case float64, nil:
-		if number, ok := exact.(json.Number); ok {
-			return number
+// forApprover gives a masked value the exact numbers of its original. A model can make any value look like a secret,
+// as in {"name": "pin", "value": 9000}. So unless a field's own name says that it is secret, a number stays visible,
+// and a masked text gets a notice.
+func forApprover(masked, exact any, namedSecret bool) any {
+	switch exact := exact.(type) {
+	case json.Number:
+		if _, isHidden := masked.(string); !isHidden || !namedSecret {
+			return exact
+		}
+	case string:
+		if shown, _ := masked.(string); shown != exact && !namedSecret {
+			return shown + hiddenNotice(len(exact)-len(shown))
 		}
 	case []any:
-		list, _ := exact.([]any)
-		for i := range min(len(masked), len(list)) {
-			masked[i] = withExactNumbers(masked[i], list[i])
+		list, _ := masked.([]any)
+		for i := range min(len(list), len(exact)) {
+			list[i] = forApprover(list[i], exact[i], namedSecret)
 		}
 	case map[string]any:
-		object, _ := exact.(map[string]any)
-		for name, value := range masked {
-			masked[name] = withExactNumbers(value, object[name])
+		object, _ := masked.(map[string]any)
+		for name, value := range object {
+			object[name] = forApprover(value, exact[name], namedSecret || secret.Names(name))
 		}
 	}
 	return masked
+}
+
+// hiddenNotice rounds the number of bytes up, because it may be the length of a password.
+func hiddenNotice(size int) string {
+	const step = 32
+	return fmt.Sprintf(" [NOT SHOWN at …: about %d bytes that look confidential. They are part of the call, "+
+		"and could be anything.]", (max(size, 0)/step+1)*step)
 }

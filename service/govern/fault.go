@@ -60,6 +60,10 @@ func answerFault(call *Call, ruled *RuleDecision, fault error) Decision {
 		// A rule may depend on what the conversation has read.
 		reason := "bizra cannot record this call, and a rule needs all calls of a conversation: " + why
 		return Decision{Verdict: effect.Deny, Reason: reason + ". Tell the user.", Warning: reason}
+	case len(ruled.limits()) > 0:
+		// The fault may have come before the region was asked.
+		reason := "bizra cannot record this call, and a rule must count it: " + why
+		return Decision{Verdict: effect.Deny, Reason: reason + ". Tell the user.", Warning: reason}
 	case onlyReads(call, ruled):
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + why}
 	}

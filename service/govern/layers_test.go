@@ -264,3 +264,34 @@ func BenchmarkRules(b *testing.B) {
 		})
 	}
 }
+
+func TestNoPaymentSlipsPastItsRule(t *testing.T) {
+	judge := NewJudge(policyWith(`
+tools: {"zap_*": {does: pays}, zap_one: {keep: [id]}, frob: {keep: [id]}, refund_list: {does: reads}}
+rules:
+  - {name: payment, ask: {does: [send, write], what: money}}
+  - {name: closed, deny: {tool: [settle, "old_*"], unless_tool: old_list}}`))
+
+	for tool, want := range map[string]string{
+		"Settle": "closed", "OLD_x": "closed", "old_List": "closed", "old_list": "", "settled": "",
+		"Zap_all": "payment", "zap_one": "payment", "frob": "payment", "refund_list": "",
+	} {
+		call := callOfTool(t, "1", tool, `{"id":1}`)
+		if tool == "frob" {
+			call.Declared = &effect.Declaration{Does: "pays"}
+		}
+		if got := judge.JudgeCall(call, Machine{}).Rule; got != want {
+			t.Errorf("%s is stopped by the rule %q, want %q", tool, got, want)
+		}
+	}
+}
+
+func TestAFaultLiftsNoLimit(t *testing.T) {
+	judge := NewJudge(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
+	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
+		call := callOfTool(t, "1", tool, `{"file_path":"a"}`)
+		if got := answerFault(call, new(judge.JudgeCall(call, Machine{})), os.ErrPermission); got.Verdict != want {
+			t.Errorf("after a fault %s gets %+v, want %s", tool, got, want)
+		}
+	}
+}

@@ -56,7 +56,7 @@ func TestWarnings(t *testing.T) {
 		`deny: {tool: a}, above: {sum: args.n, limit: 1, per: day}`:  "write sum: n",
 		`ask: {what: money}, when: args.amount > 100`:                "wait too, by rule payment",
 		`ask: {does: read, what: money}, when: args.amount > 100`:    "",
-		`deny: {tool: Refund}`:                                       "upper and lower case",
+		`deny: {tool: Refund}`:                                       "",
 		`deny: {tool: a}, when: "false"`:                             "always false",
 		`deny: {tool: a}, when: "earlier.all(c, c.args.id == 1)"`:    "keep: [id]",
 		`deny: {tool: a}, when: "earlier.all(c, c.args.order == 1)"`: "",

@@ -122,9 +122,7 @@ func (l ruleLint) spelling() {
 
 		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
 		for _, name := range declared {
-			if strings.EqualFold(name, tool) {
-				l.warn(field, "%s can never match the tool %s: upper and lower case differ", tool, name)
-			} else if mayBeTypo && typo.Near(name, tool) {
+			if mayBeTypo && typo.Near(name, tool) && !strings.EqualFold(name, tool) {
 				l.warn(field, "the constitution declares no tool %s: did you mean %s?", tool, name)
 			}
 		}

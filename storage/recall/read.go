@@ -15,10 +15,6 @@ import (
 	"github.com/bizra/bizra/storage/memory"
 )
 
-// untilMax is the end of the year 9999. An author can name a later time, which RFC 3339 cannot express, so no client
-// could read the answer.
-const untilMax = 253402300799999
-
 // keyOf returns the name of a scope in the whole region.
 func keyOf(scope, owner string) string {
 	if form.IsTeam(scope) {
@@ -88,7 +84,7 @@ func shown(all ...memory.Memory) []wire.Memory {
 			Replaces:   m.Replaces,
 			ReplacedBy: m.ReplacedBy,
 			Sources:    m.Sources,
-			Until:      outcome.Time(min(m.Until, untilMax)),
+			Until:      outcome.Time(m.Until),
 			Approver:   m.Approver,
 			Forgotten:  m.Forgotten,
 			Score:      m.Score,
