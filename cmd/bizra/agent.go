@@ -153,8 +153,8 @@ func newAgentTeamsCommand() *cobra.Command {
 		Use:   "teams NAME [TEAM...]",
 		Short: "Set the teams of an agent, a laptop or an approver",
 		Args:  cobra.ArbitraryArgs,
-		Long: `teams replaces all teams of NAME. Rules select by teams, a team's memories need membership, and a rule can
-demand the signature of a team's approver. A team exists as soon as it has a member.
+		Long: `teams replaces all teams of NAME. Rules select by teams, a team's memories need membership, and a
+rule can demand the signature of a team's approver. A team exists as soon as it has a member.
 
 NAME is from "bizra agent list" or "bizra access list". That of an invitation or a laptop stands for all its present
 and future agents. A laptop's approver has a name and teams of its own.`,

@@ -10,7 +10,6 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
@@ -242,7 +241,7 @@ func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path st
 	}
 
 	target := projectRulesPath()
-	if err := durable.Swap(target, file.Text, 0o644, true); err != nil {
+	if err := file.Save(target); err != nil {
 		return err
 	}
 	return showStoredRules(cmd, target, file)

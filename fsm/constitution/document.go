@@ -161,8 +161,8 @@ func (c *Constitution) Digest() [32]byte {
 	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
 }
 
-// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only rules,
-// tools and spending omit fields, because an absent field there selects everything or sets no limit.
+// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only
+// rules, tools and spending omit fields, because an absent field there selects everything or sets no limit.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", c.Breaker.fields)
@@ -232,35 +232,35 @@ func writeLabels(m *pci.Fields, labels map[string][]string) {
 }
 
 // writeRule writes the fields in alphabetical order. "by" sorts before "deny", but only a rule that asks has it.
-func writeRule(r *effect.Rule, m *pci.Fields) {
-	if r.Above.IsSet() {
-		m.Object("above", func(m *pci.Fields) {
-			m.Float("limit", new(float64(r.Above.Most)/effect.AmountUnit))
-			writeText(m, "per", string(r.Above.Per))
-			writeText(m, "sum", r.Above.Sum)
+func writeRule(rule *effect.Rule, fields *pci.Fields) {
+	if rule.Above.IsSet() {
+		fields.Object("above", func(fields *pci.Fields) {
+			fields.Float("limit", new(float64(rule.Above.Most)/effect.AmountUnit))
+			writeText(fields, "per", string(rule.Above.Per))
+			writeText(fields, "sum", rule.Above.Sum)
 		})
 	}
 
-	m.Object(string(r.Decision), func(m *pci.Fields) {
-		writeValues(m, "does", effect.Strings(r.Match.Does))
-		writeValues(m, "label", r.Match.Label)
-		writeFlag(m, "lost", r.Match.Lost)
-		writeValues(m, "tool", r.Match.Tool)
-		writeValues(m, "unless_tool", r.Match.UnlessTool)
-		writeValues(m, "unless_who", r.Match.UnlessWho)
-		writeValues(m, "what", effect.Strings(r.Match.What))
-		writeValues(m, "where", effect.Strings(r.Match.Where))
-		writeValues(m, "who", r.Match.Who)
-		writeFlag(m, "whole", r.Match.Whole)
+	fields.Object(string(rule.Decision), func(fields *pci.Fields) {
+		writeValues(fields, "does", effect.Strings(rule.Match.Does))
+		writeValues(fields, "label", rule.Match.Label)
+		writeFlag(fields, "lost", rule.Match.Lost)
+		writeValues(fields, "tool", rule.Match.Tool)
+		writeValues(fields, "unless_tool", rule.Match.UnlessTool)
+		writeValues(fields, "unless_who", rule.Match.UnlessWho)
+		writeValues(fields, "what", effect.Strings(rule.Match.What))
+		writeValues(fields, "where", effect.Strings(rule.Match.Where))
+		writeValues(fields, "who", rule.Match.Who)
+		writeFlag(fields, "whole", rule.Match.Whole)
 	})
 
-	_, name := effect.SplitName(r.Name)
-	writeText(m, "by", r.By)
-	writeText(m, "message", r.Message)
-	writeText(m, "name", name)
-	writeFlag(m, "trial", r.Trial)
-	writeText(m, "when", r.When.Text)
-	writeText(m, "within", FormatWithin(r.WithinMillis))
+	_, name := effect.SplitName(rule.Name)
+	writeText(fields, "by", rule.By)
+	writeText(fields, "message", rule.Message)
+	writeText(fields, "name", name)
+	writeFlag(fields, "trial", rule.Trial)
+	writeText(fields, "when", rule.When.Text)
+	writeText(fields, "within", FormatWithin(rule.WithinMillis))
 }
 
 // RuleDigest returns a digest that changes with everything about a rule except its message.

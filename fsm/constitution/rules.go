@@ -243,7 +243,12 @@ type timeUnit struct {
 }
 
 func timeUnits() []timeUnit {
-	return []timeUnit{{"d", effect.Day.Millis()}, {"h", effect.Hour.Millis()}, {"m", effect.Minute.Millis()}, {"s", 1000}}
+	return []timeUnit{
+		{"d", effect.Day.Millis()},
+		{"h", effect.Hour.Millis()},
+		{"m", effect.Minute.Millis()},
+		{"s", 1000},
+	}
 }
 
 // parseWithin returns a time such as "5m" in milliseconds, or 0 if it is not valid.

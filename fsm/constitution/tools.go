@@ -42,7 +42,8 @@ func (r *reader) readTool(n *node, path string) (tool effect.Declaration) {
 	m.text("does", &tool.Does, NameBytesMax)
 	tool.Keep = m.texts("keep", effect.DeclaredMax, effect.ArgumentBytesMax)
 
-	if arguments := r.mapping(m.get("arguments"), m.field("arguments")); arguments != nil && len(arguments.n.names) > 0 {
+	arguments := r.mapping(m.get("arguments"), m.field("arguments"))
+	if arguments != nil && len(arguments.n.names) > 0 {
 		tool.Arguments = map[string]string{}
 		for i, name := range arguments.n.names {
 			r.checkFieldName(name, arguments.path, effect.ArgumentBytesMax)

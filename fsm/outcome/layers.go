@@ -50,7 +50,9 @@ func (e *Excess) String() string {
 	case e.Sum == "":
 		return fmt.Sprintf("the agent has made %s calls until %v", used, e.Resets)
 	}
-	return fmt.Sprintf("%s is %s, and the agent has used %s until %v", e.Sum, effect.FormatAmount(*e.Asked), used, e.Resets)
+
+	asked := effect.FormatAmount(*e.Asked)
+	return fmt.Sprintf("%s is %s, and the agent has used %s until %v", e.Sum, asked, used, e.Resets)
 }
 
 // How a person approved a call.

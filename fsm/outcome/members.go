@@ -24,34 +24,34 @@ const (
 
 // Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no fields about
 // one.
-func (p *Proof) Fields(m *pci.Fields) {
-	pci.Nullable(m, "agent", &p.Agent, (*AgentStatus).fields)
-	pci.Optional(m, "beyond", &p.Beyond, func(b *Beyond, m *pci.Fields) {
-		m.Int("limit", &b.Limit)
-		m.Int("value", &b.Value)
+func (p *Proof) Fields(fields *pci.Fields) {
+	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
+	pci.Optional(fields, "beyond", &p.Beyond, func(b *Beyond, fields *pci.Fields) {
+		fields.Int("limit", &b.Limit)
+		fields.Int("value", &b.Value)
 	})
-	pci.Nullable(m, "budget", &p.Budget, (*Budget).fields)
+	pci.Nullable(fields, "budget", &p.Budget, (*Budget).fields)
 	code := int64(p.Code)
-	m.Int("code", &code)
+	fields.Int("code", &code)
 	if code < 0 || code > 104 {
-		m.Fault("outcome.code %d is not a reject code", code)
+		fields.Fault("outcome.code %d is not a reject code", code)
 		code = 0
 	}
 
 	p.Code = pci.Code(code)
-	pci.Nullable(m, "fate", &p.Fate, scoreDecisionFields)
-	m.Text("head", &p.Head, hashTextBytes)
-	pci.Optional(m, "market", &p.Market, (*Trade).fields)
-	pci.Nullable(m, "ntu", &p.NTU, ntuFields)
-	m.Text("reason", &p.Reason, reasonMax)
-	m.Text("record", &p.Record, hashTextBytes)
-	pci.Nullable(m, "ruling", &p.Ruling, (*RuleDecision).fields)
-	m.Text("session", &p.Session, session.IDBytesMax)
-	m.Text("state", &p.State, nameMax)
-	if len(p.Trials) > 0 || m.Has("trials") {
-		m.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
+	pci.Nullable(fields, "fate", &p.Fate, scoreDecisionFields)
+	fields.Text("head", &p.Head, hashTextBytes)
+	pci.Optional(fields, "market", &p.Market, (*Trade).fields)
+	pci.Nullable(fields, "ntu", &p.NTU, ntuFields)
+	fields.Text("reason", &p.Reason, reasonMax)
+	fields.Text("record", &p.Record, hashTextBytes)
+	pci.Nullable(fields, "ruling", &p.Ruling, (*RuleDecision).fields)
+	fields.Text("session", &p.Session, session.IDBytesMax)
+	fields.Text("state", &p.State, nameMax)
+	if len(p.Trials) > 0 || fields.Has("trials") {
+		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
 	}
-	pci.Optional(m, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
+	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 }
 
 func (s *AgentStatus) fields(m *pci.Fields) {

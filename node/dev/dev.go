@@ -111,7 +111,7 @@ type Federation struct {
 
 	clients  map[string]*client.Client // by region
 	visitors map[string]*visitor       // by region
-	ports    sync.Map                  // HTTP port of each region's first node; running nodes read it while others start
+	ports    sync.Map                  // HTTP port of each region's first node; nodes read it while others start
 }
 
 // Start starts all nodes. It returns when they are ready and the user's agent is registered.

@@ -34,7 +34,8 @@ func CanPack(r *Receipt) bool {
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
 	overspent := r.Budget != nil && r.Budget.Over != nil
-	hasMore := hasRuling || hasTrade || hasGaps || overspent || r.ClockTime != 0
+	hasWarning := hasGaps || overspent || r.ClockTime != 0
+	hasMore := hasRuling || hasTrade || hasWarning
 
 	return r.Accepted() && r.Head == r.Digest && !hasMore
 }

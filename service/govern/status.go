@@ -15,7 +15,7 @@ type HomeStatus struct {
 	Unsigned  []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
 	Nodes     []string          `json:"nodes"`
 	Record    string            `json:"record"`
-	Region    string            `json:"region,omitempty"`   // region of the constitution in use; "" for the built-in one
+	Region    string            `json:"region,omitempty"`   // of the constitution in use; "" for the built-in one
 	Unproven  string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
 	Unsent    []outbox.Unsent   `json:"unsent"`             // records in the outbox, oldest first
 	Rejected  int               `json:"rejected"`           // copies of records that the region did not take in full

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/settings"
 )
@@ -71,6 +72,9 @@ func withLayer(below *settings.Policy, layer *constitution.Layer, of effect.Laye
 	policy.Rules = shared.Rules
 	return policy
 }
+
+// Save replaces a project's file in one step, so that no agent is judged by half of it.
+func (f *File) Save(path string) error { return durable.Swap(path, f.Text, 0o644, true) }
 
 // written returns the rules that the file itself has, without those that it extends.
 func (f *File) written() []effect.Rule { return f.Layer.Rules[:f.source.Rules()] }

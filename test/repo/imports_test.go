@@ -64,7 +64,7 @@ var restrictions = []restriction{
 	{
 		packages: "service/govern service/approval service/outbox service/settings service/homefile service/calltext",
 		never:    "service/hook/... service/gateway service/lines service/mcp database/... modernc.org/...",
-		unlinked: servers + "fsm node/... storage/...",
+		unlinked: servers + "node/... storage/...", // it links fsm, to check a change of rules as the voters do
 		why:      "the governor knows no integration and no node, and only its store knows SQL",
 	},
 	{
@@ -85,7 +85,7 @@ var restrictions = []restriction{
 	{
 		packages: "node/page/...",
 		only: "node/page/theme sdk/go/client sdk/wire/... fsm/action fsm/checkpoint fsm/effect fsm/market fsm/memory " +
-			"internal/...",
+			"fsm/constitution sdk/go/approver sdk/go/operate internal/... golang.org/x/sync/errgroup",
 		why: "the pages read through the HTTP API, whoever serves them",
 	},
 	{
@@ -115,7 +115,7 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "sdk/go/bundle",
-		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/federation internal/format pci",
+		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/federation fsm/outcome internal/format pci",
 		never:    network,
 		why:      "a bundle is checked offline, with only the federation document",
 	},
