@@ -46,6 +46,7 @@ type approval struct {
 	AheadMillis int64    // how far log time was ahead of that clock when the approval was granted
 	Once        bool     // valid for one transition
 	Approver    string   // agent_id of the signer
+	ApprovedBy  string   // the signer's owner; "" for an operator
 	ApproverKey [32]byte // of the signer, because an id can be registered again with another key
 	Granted     int64    // index of the entry that granted it
 	Spent       int64    // index of the entry that used it up or ended it; 0 if none did
@@ -323,6 +324,7 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 
 	granted.AheadMillis = eval.at.log - eval.at.clock
 	granted.Approver = eval.env.Sender.AgentID
+	granted.ApprovedBy = eval.sender.agent.Owner
 	granted.Granted = m.log.Size()
 	granted.ApproverKey = eval.env.Sender.PublicKey
 	return &granted, nil
@@ -466,7 +468,7 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 	if used.standing() {
 		kind = outcome.ApprovalStanding
 	}
-	eval.out.Ruling = eval.act.work.approved(eval.out.Ruling, kind, used.Approver)
+	eval.out.Ruling = eval.act.work.approved(eval.out.Ruling, kind, used)
 
 	if !used.Once && eval.act.name != action.MemoryStore {
 		return nil

@@ -152,7 +152,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	// A step that another gate refuses spends nothing.
 	r.want(pci.RejectFateViolation, alice.Sign("session.transition", without(computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)), "input"), head))
 	used := r.want(pci.Success, discard(alice, "s", head, callID(1)))
-	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss"}); used.Ruling == nil || *used.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme"}); used.Ruling == nil || *used.Ruling != want {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
 	}
 	if list, err := r.view().Approvals("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {

@@ -135,7 +135,7 @@ func (a *parsedAction) onlyAsks() bool {
 }
 
 // approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
-func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome.RuleDecision {
+func (w *work) approved(r *outcome.RuleDecision, kind string, used *approval) *outcome.RuleDecision {
 	if r == nil {
 		r = &outcome.RuleDecision{Verdict: effect.Allow}
 		if len(w.effects) > 0 {
@@ -144,7 +144,8 @@ func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome
 	}
 
 	r.Approval = kind
-	r.Approver = approver
+	r.Approver = used.Approver
+	r.ApprovedBy = used.ApprovedBy
 	return r
 }
 
@@ -189,7 +190,7 @@ func JudgeStep(
 	}
 	if decision.Reason == "" && act.usesApproval() {
 		if approved {
-			decision.RuleDecision = act.work.approved(decision.RuleDecision, outcome.ApprovalSigned, "")
+			decision.RuleDecision = act.work.approved(decision.RuleDecision, outcome.ApprovalSigned, &approval{})
 		} else {
 			decision.Reason = reasonApprovalNeeded
 		}

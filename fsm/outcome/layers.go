@@ -20,6 +20,9 @@ type RuleDecision struct {
 	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
 	Approver string         `json:"approver,omitempty"` // agent_id of the signer
 	Expires  Time           `json:"expires,omitempty"`  // when the call's request expires, if it waits
+
+	// ApprovedBy is the signer's owner, so that a bundle names a person without the registry. An operator has none.
+	ApprovedBy string `json:"approved_by,omitempty"`
 }
 
 // Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.

@@ -142,6 +142,9 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 	})
 
 	m.Text("approval", &r.Approval, nameMax)
+	if r.ApprovedBy != "" || m.Has("approved_by") {
+		m.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
+	}
 	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
 	m.Text("decision", (*string)(&r.Verdict), nameMax)
 	if r.Effect != (effect.Effect{}) || m.Has("effect") {

@@ -3,6 +3,7 @@ package bundle
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"time"
 
 	"github.com/bizra/bizra/fsm/action"
@@ -75,11 +76,16 @@ func approval(ruling *outcome.RuleDecision) string {
 		rule = " (rule " + ruling.Rule + ")"
 	}
 
+	signer := strconv.Quote(ruling.Approver)
+	if ruling.ApprovedBy != "" {
+		signer = fmt.Sprintf("%q as %q", ruling.ApprovedBy, ruling.Approver)
+	}
+
 	switch ruling.Approval {
 	case outcome.ApprovalSigned:
-		return fmt.Sprintf(", approved by %q%s", ruling.Approver, rule)
+		return ", approved by " + signer + rule
 	case outcome.ApprovalStanding:
-		return fmt.Sprintf(", under a standing approval by %q%s", ruling.Approver, rule)
+		return ", under a standing approval by " + signer + rule
 	case outcome.ApprovalClick:
 		return ", after a click that nobody signed" + rule
 	}

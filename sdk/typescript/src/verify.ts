@@ -113,8 +113,10 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     name = "entry";
     const e = checkEntry(b, c), p = e.proof;
     const approver = p && !p.outcome.code ? p.outcome.ruling?.approver || undefined : undefined;
+    const person = p?.outcome.ruling?.approved_by;
+    const signer = approver && (person ? `${quote(person)} as ${quote(approver)}` : quote(approver));
     holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
-      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${approver ? `, approved by ${quote(approver)}` : ""}`);
+      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${signer ? `, approved by ${signer}` : ""}`);
 
     name = "signature";
     if (p) checkSignature(p);

@@ -181,6 +181,7 @@ _EFFECT = {
 _RULING = {
     "above?": {"asked": OrNull(INT), "limit resets used": INT, "sum": text(128)},
     "approval decision": text(16),
+    "approved_by?": lambda v: fits(v, text(256)) and v != "",
     "approver": text(256),
     "effect?": _EFFECT,
     "expires?": lambda v: fits(v, INT) and v != 0,

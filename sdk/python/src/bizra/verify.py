@@ -355,7 +355,8 @@ def _main() -> int:
         operation = proof["payload"]["data"].get("operation", proof["payload"]["action"])
         told = f"{operation!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
     if record.approver:
-        told += f", approved by {record.approver!r}"
+        person = entry["outcome"]["ruling"].get("approved_by")
+        told += ", approved by " + (f"{person!r} as " if person else "") + repr(record.approver)
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
     if record.levels_not_checked:

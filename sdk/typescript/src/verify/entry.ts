@@ -46,6 +46,7 @@ const ruling = object({
   approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
   above: optional(object({ asked: nullable(whole), ...wholes("limit resets used"), sum: text(128) })),
   expires: optional(where(whole, "left out if it is 0", (n) => n)),
+  approved_by: optional(where(text(256), "left out if it is empty", (name) => name)),
 });
 
 const proofOutcome = object({
