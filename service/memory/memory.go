@@ -93,7 +93,7 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 
 // store sends no text that waits for this machine's user, so that it stays here if they refuse.
 func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, note client.Note) (*Stored, error) {
-	if err := checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
+	if err := s.checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
 		return nil, err
 	}
 	attempt, err := s.governor.BeforeMemory(ctx, s.agent, s.folder, &note)
@@ -132,7 +132,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 
 // checkMember returns an error if a scope is a team's, and the agent is not in that team. The region would refuse the
 // memory too, but only after a person has approved it.
-func checkMember(ctx context.Context, region *client.Client, agentID, scope string) error {
+func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID, scope string) error {
 	team, isTeam := strings.CutPrefix(scope, form.TeamPrefix)
 	if !isTeam {
 		return nil
@@ -142,9 +142,15 @@ func checkMember(ctx context.Context, region *client.Client, agentID, scope stri
 	if err != nil || slices.Contains(agent.Teams, team) {
 		return err
 	}
-	return fmt.Errorf("only members of the team %s can store its memories: "+
-		"an operator of the region can run `bizra agent teams %s %s`",
-		team, agentID, strings.Join(append(agent.Teams, team), " "))
+
+	command := "bizra agent teams " + agentID + " " + strings.Join(append(agent.Teams, team), " ")
+
+	// The operator of a machine's own region is its user.
+	if s.governor.TeamInvitation() == "" && s.governor.Protected() {
+		command += " --operator-key " + format.Shell(s.governor.ApproverPath())
+	}
+	return fmt.Errorf("only members of the team %s can store its memories: an operator of the region can run `%s`",
+		team, command)
 }
 
 // complete returns a note with its scope and its ids as the region needs them.

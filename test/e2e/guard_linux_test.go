@@ -260,7 +260,8 @@ func TestGuardInAContainer(t *testing.T) {
 	c.startRegion()
 	id := g.begin("reset", reset, "wait").Approval
 
-	if screen, code := c.person.terminal([][2]string{{"passphrase of", passphrase}}, "approve", id); code != 0 || !strings.Contains(screen, reset) {
+	agrees := [][2]string{{"passphrase of", passphrase}, {"Approve this call?", "y"}}
+	if screen, code := c.person.terminal(agrees, "approve", id); code != 0 || !strings.Contains(screen, reset) {
 		t.Fatalf("bizra approve: exit %d, want 0 and the call; the screen:\n%s", code, screen)
 	}
 	g.begin("reset", reset, "allow")
