@@ -41,16 +41,17 @@ type Request struct {
 	Call string `json:"call"` // the id that the approver signs; see [Manager.Identify]
 
 	// Call covers these.
-	AgentID     string          `json:"agent_id"`
-	Project     string          `json:"project"`
-	Folder      string          `json:"folder"`
-	Tool        string          `json:"tool"`
-	ToolVersion string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
-	Input       pci.Value       `json:"-"`
-	Text        json.RawMessage `json:"input"`             // Input as it is stored
-	Context     json.RawMessage `json:"context,omitempty"` // facts from the application
-	Effects     []effect.Effect `json:"effects"`
-	Disclosed   bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
+	AgentID      string          `json:"agent_id"`
+	Conversation string          `json:"conversation,omitempty"` // if the application has named it
+	Project      string          `json:"project"`
+	Folder       string          `json:"folder"`
+	Tool         string          `json:"tool"`
+	ToolVersion  string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
+	Input        pci.Value       `json:"-"`
+	Text         json.RawMessage `json:"input"`             // Input as it is stored
+	Context      json.RawMessage `json:"context,omitempty"` // facts from the application
+	Effects      []effect.Effect `json:"effects"`
+	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
 
 	At        string    `json:"at"`         // time of the first attempt
 	KeptUntil time.Time `json:"kept_until"` // then a laptop deletes its copy
@@ -112,7 +113,7 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 	}
 
 	return m.settings.CallSalt(homefile.Marshal([]any{
-		agent, req.Project, req.Folder, req.Tool, req.ToolVersion,
+		agent, req.Conversation, req.Project, req.Folder, req.Tool, req.ToolVersion,
 		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed,
 	}))
 }
@@ -120,7 +121,7 @@ func (m *Manager) Fingerprint(req *Request) [32]byte {
 // Identify sets the ids of a request. They are "" if the call is longer than [ReadableMax].
 //
 // The id is the digest of the masked call, so approvers sign what they read. Its salt is the fingerprint, so a call
-// that differs only in a masked value has another id.
+// that differs only in a masked value or in its conversation has another id.
 func (m *Manager) Identify(req *Request) {
 	req.ID = ""
 	req.Call = ""

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -167,12 +168,22 @@ func (g *Governor) submit(ctx context.Context) {
 	failing := false
 	report := func(err error) {
 		if err != nil && !failing && ctx.Err() == nil {
-			g.Warn("records wait in %s until the region takes them: %v", g.home.Dir, err)
+			g.Warn("records wait in %s until the region takes them: %v", g.home.Dir, g.plain(err))
 		}
 		failing = err != nil
 	}
 	report(g.home.Drain(ctx, report))
 }
+
+// plain shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
+func (g *Governor) plain(err error) error {
+	if _, isOfNetwork := errors.AsType[*url.Error](err); isOfNetwork && g.agent != nil {
+		return errNoAnswer
+	}
+	return err
+}
+
+var errNoAnswer = errors.New("the region does not answer")
 
 // Warn writes a line for the user to the log.
 func (g *Governor) Warn(format string, args ...any) {
@@ -215,7 +226,7 @@ func (g *Governor) ready(ctx context.Context, agent string) error {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := g.home.AwaitRules(ctx); err != nil {
-			return fmt.Errorf("the region has not sent its rules yet: %w", err)
+			return fmt.Errorf("there are no rules yet: %w", g.plain(err))
 		}
 		g.hasRules.Store(true)
 	}
@@ -264,7 +275,12 @@ func (g *Governor) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
-	if _, err := g.home.Flush(ctx); err != nil {
+	_, err := g.home.Flush(ctx)
+	if errors.Is(g.plain(err), errNoAnswer) {
+		left, _ := g.home.Outbox().Len() // Flush has just counted them
+		err = fmt.Errorf("%d records are not submitted: %w", left, errNoAnswer)
+	}
+	if err != nil {
 		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, g.home.Dir)
 	}
 	return nil

@@ -80,8 +80,8 @@ func (tm *team) callOffline(line string) {
 
 	offline := openWith(tm.t, line)
 	run(tm.t, offline, "offline")
-	if err := offline.Close(tm.t.Context()); err == nil {
-		tm.t.Fatal("Close without a region returns nil, want that records wait")
+	if err := offline.Close(tm.t.Context()); err == nil || strings.Contains(err.Error(), ".invalid") {
+		tm.t.Fatalf("Close without a region returns %v, want that records wait, and no made-up URL", err)
 	}
 	must(tm.t, tm.node.Up(tm.t.Context()))
 }
@@ -100,7 +100,8 @@ func run(t *testing.T, g *Governor, id string) {
 	// On a busy machine, joining can take longer than a call waits.
 	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {
 		decision := g.Before(t.Context(), call)
-		if decision.Verdict != effect.Allow && !strings.Contains(decision.Reason, "deadline") {
+		isLate := strings.Contains(decision.Reason, "deadline") || strings.Contains(decision.Reason, errNoAnswer.Error())
+		if decision.Verdict != effect.Allow && !isLate {
 			t.Fatalf("the call %s: %+v, want allow", id, decision)
 		}
 		return decision.Verdict == effect.Allow

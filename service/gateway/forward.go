@@ -166,20 +166,21 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 // modelCall describes a request to a target for the governor.
 func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern.ModelCall {
 	call := &govern.ModelCall{
-		Agent:     ex.token.Agent,
-		Session:   ex.session,
-		Context:   ex.facts,
-		Folder:    ex.token.Folder,
-		API:       string(ex.api),
-		Model:     t.Model,
-		Backend:   t.Backend.Name,
-		Tier:      t.Backend.Tier,
-		Weights:   t.Weights,
-		Why:       t.Why,
-		Request:   request.Body,
-		Price:     t.Price,
-		InputMax:  request.InputMax,
-		OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices),
+		Agent:        ex.token.Agent,
+		Session:      ex.session,
+		Conversation: ex.conversation(),
+		Context:      ex.facts,
+		Folder:       ex.token.Folder,
+		API:          string(ex.api),
+		Model:        t.Model,
+		Backend:      t.Backend.Name,
+		Tier:         t.Backend.Tier,
+		Weights:      t.Weights,
+		Why:          t.Why,
+		Request:      request.Body,
+		Price:        t.Price,
+		InputMax:     request.InputMax,
+		OutputMax:    cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices),
 	}
 
 	call.Parts = request.Parts

@@ -10,15 +10,19 @@ import (
 	"github.com/bizra/bizra/service/models/dialect"
 )
 
+// conversation returns [govern.Call.Conversation]. The other headers that name a session are those of agent CLIs.
+func (x *exchange) conversation() string { return x.r.Header.Get(HeaderSession) }
+
 // toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.
 func (x *exchange) toolCall(id string) govern.Call {
 	return govern.Call{
-		Agent:   x.token.Agent,
-		Session: x.session,
-		Folder:  x.token.Folder,
-		ID:      cmp.Or(id, "no id"),
-		Context: x.facts,
-		Event:   govern.EventGateway,
+		Agent:        x.token.Agent,
+		Session:      x.session,
+		Conversation: x.conversation(),
+		Folder:       x.token.Folder,
+		ID:           cmp.Or(id, "no id"),
+		Context:      x.facts,
+		Event:        govern.EventGateway,
 	}
 }
 

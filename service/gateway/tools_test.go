@@ -102,3 +102,18 @@ func TestContextReachesConditionsAndNoBackend(t *testing.T) {
 		t.Errorf("the backend got the headers %v, want no context", requests[0].Header)
 	}
 }
+
+func TestOnlyANamedSessionHasItsOwnApprovals(t *testing.T) {
+	const call = `{"type":"tool_use","id":"c","name":"Bash","input":{"command":"git reset --hard"}}`
+
+	for header, want := range map[string]int{HeaderSession: 2, "X-Claude-Code-Session-Id": 1} {
+		h, _ := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+		for _, session := range []string{"alice", "bob", "alice"} {
+			h.expect(http.StatusOK, pathMessages, question("m", ""), header, session)
+		}
+
+		if got := len(h.governor.Approvals().WaitingCalls()); got != want {
+			t.Errorf("with two values of %s, %d calls wait, want %d", header, got, want)
+		}
+	}
+}

@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/approval"
-	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/store"
 )
@@ -145,8 +144,7 @@ func (g *Governor) withoutCount(att *attempt) (_ Decision, settled bool) {
 	}
 
 	g.overrule(att, effect.Deny, limits[denying].Name, remark)
-	why := calltext.OneLine(att.silence.Error(), partShownMax)
-	return g.denyAnyway(att, "The region does not answer, so repeat the call later ("+why+")."), true
+	return g.denyAnyway(att, att.whyUndecided()), true
 }
 
 // deniedByRegion denies a call whose step the region has refused. The entry of that refusal is its record.

@@ -38,6 +38,10 @@ type Call struct {
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
 
+	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
+	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
+	Conversation string
+
 	// Context has facts of the application for conditions, such as the customer who is signed in. It is an object of
 	// at most [ContextBytesMax], or null. It must never come from the model.
 	Context pci.Value

@@ -49,6 +49,7 @@ const countMax = 1 << 40
 // ModelCall is a request to one backend. A fallback is another call.
 type ModelCall struct {
 	Agent, Session, Folder string    // as in [Call]
+	Conversation           string    // as in [Call]
 	Context                pci.Value // as in [Call]
 
 	API     string // such as "chat"
@@ -236,13 +237,14 @@ func (m *ModelCall) asCall() (*Call, error) {
 
 	input, err := pci.FromGo(map[string]any{"model": m.Model, "backend": m.Backend, "tier": m.Tier})
 	return &Call{
-		Agent:   m.Agent,
-		Session: m.Session,
-		Folder:  m.Folder,
-		Tool:    ToolModel,
-		Input:   input,
-		Context: m.Context,
-		Event:   "model call",
+		Agent:        m.Agent,
+		Session:      m.Session,
+		Folder:       m.Folder,
+		Tool:         ToolModel,
+		Input:        input,
+		Context:      m.Context,
+		Conversation: m.Conversation,
+		Event:        "model call",
 	}, err
 }
 

@@ -152,11 +152,28 @@ func (g *Governor) findAtGateway(tx *store.Tx, att *attempt) *pendingCall {
 
 	for _, first := range slices.Backward(offered) {
 		sameProgram := first.Agent == att.pending.Agent || first.Data.Meta.Folder == att.pending.Data.Meta.Folder
-		if sameProgram && g.wasWrittenAs(att.call, first.Arguments) {
+		if sameProgram && !first.isForAnother(att.call) && g.wasWrittenAs(att.call, first.Arguments) {
 			return first
 		}
 	}
 	return nil
+}
+
+// isForAnother reports whether a call was submitted ahead for another conversation or context than an SDK's call has.
+// That shows only if both integrations know one.
+func (p *pendingCall) isForAnother(call *Call) bool {
+	if p.Request == nil {
+		return false
+	}
+
+	// An SDK may have two names, a framework's thread and its own session. The gateway may have got either.
+	name := p.Request.Conversation
+	if name != "" && call.Conversation != "" && name != call.Conversation && name != call.Session {
+		return true
+	}
+
+	facts, err := ParseInput(p.Request.Context)
+	return err == nil && len(call.Context.Fields()) > 0 && facts.Canonical() != call.Context.Canonical()
 }
 
 // argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
@@ -234,6 +251,10 @@ func (g *Governor) sharesDecision(ctx context.Context, att *attempt) bool {
 
 // asFirstSawIt returns the request that the first integration must have made, if its call is the second one's.
 func (g *Governor) asFirstSawIt(first *pendingCall, call *Call) (_ *approval.Request, isSame bool) {
+	if first.isForAnother(call) {
+		return nil, false
+	}
+
 	request := *first.Request
 	request.Input = call.Input
 	if len(request.Context) > 0 && call.isOfSDK() {

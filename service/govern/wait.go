@@ -2,13 +2,16 @@ package govern
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calltext"
@@ -35,15 +38,16 @@ type inquiry struct {
 // newRequest returns what a person would have to approve. It has no id yet.
 func (g *Governor) newRequest(att *attempt) *approval.Request {
 	request := &approval.Request{
-		At:          att.line.At,
-		Project:     att.line.Project,
-		Folder:      att.line.Folder,
-		Tool:        att.call.Tool,
-		ToolVersion: att.call.toolVersion(),
-		Input:       att.call.Input,
-		Text:        att.call.Input.AppendCanonical(nil),
-		Effects:     att.ruled.Effects,
-		Disclosed:   g.IsAlone() || att.ruled.approverTeam() != "",
+		At:           att.line.At,
+		Conversation: att.call.Conversation,
+		Project:      att.line.Project,
+		Folder:       att.line.Folder,
+		Tool:         att.call.Tool,
+		ToolVersion:  att.call.toolVersion(),
+		Input:        att.call.Input,
+		Text:         att.call.Input.AppendCanonical(nil),
+		Effects:      att.ruled.Effects,
+		Disclosed:    g.IsAlone() || att.ruled.approverTeam() != "",
 	}
 	if len(att.call.Context.Fields()) > 0 {
 		request.Context = att.call.Context.AppendCanonical(nil)
@@ -137,11 +141,20 @@ func (g *Governor) wait(att *attempt, remark string) (Decision, error) {
 	att.line.Awaits = request.Call
 
 	if att.silence != nil {
-		remark += " The region does not answer, so the call cannot be approved or run until it does (" +
-			calltext.OneLine(att.silence.Error(), partShownMax) + ")."
+		remark += " " + att.whyUndecided()
 	}
 	reason := att.ruled.reason() + remark + g.howToGoOn(att)
 	return Decision{Verdict: effect.Deny, Approval: request.ID, Reason: reason}, nil
+}
+
+// whyUndecided puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
+// them.
+func (q *inquiry) whyUndecided() string {
+	problem, answered := errors.AsType[*client.Problem](q.silence)
+	if answered && problem.Status < http.StatusInternalServerError {
+		return "The region says: " + sentence(calltext.OneLine(problem.Detail, partShownMax))
+	}
+	return "The region does not answer, so try again later."
 }
 
 // whyHopeless says why waiting would not help a call, or returns "".

@@ -300,7 +300,7 @@ func TestACallWaitsForItsRegion(t *testing.T) {
 	desk.approve(home, wantWait(t, home, refundOf(t, 800), ""))
 	succeed(t, desk.node.Down())
 
-	const silent = "The region does not answer"
+	const silent = ". The region does not answer, so try again later."
 	id := wantWait(t, home, refundOf(t, 900), silent)
 	wantWait(t, home, refundOf(t, 900), silent)
 	wantWait(t, home, refundOf(t, 700), silent)

@@ -124,6 +124,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.call.Agent, err = stringOf(value, textBytesMax)
 	case "session":
 		r.call.Session, err = stringOf(value, textBytesMax)
+	case "conversation":
+		r.call.Conversation, err = stringOf(value, textBytesMax)
 	case "call":
 		r.call.ID, err = stringOf(value, textBytesMax)
 	case "tool":

@@ -434,3 +434,34 @@ def test_claude_leaves_out_the_installed_hook_and_says_so():
     finally:
         subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
     assert sorted(shop.ran) == ["missing", "signed", "small"]
+
+
+def wait_in_session(shop, name):
+    with bizra.session(name), pytest.raises(bizra.ApprovalRequired) as waiting:
+        shop.tools[0](**LARGE)
+    return waiting.value.approval
+
+
+def wait_in_langchain(shop, name):
+    model = ChatModel(messages=iter([AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}])]))
+    agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()])
+    [pause] = agent.invoke({"messages": "go"}, {"configurable": {"thread_id": name}})["__interrupt__"]
+    return pause.value["approval"]
+
+
+def wait_in_pydantic_ai(shop, name):
+    agent = pydantic_ai.Agent(
+        FunctionModel(lambda *_: pydantic_ai.ModelResponse([pydantic_ai.ToolCallPart("refund", LARGE, "a")])),
+        tools=shop.tools,
+        capabilities=[bizra.pydantic_ai.Govern()],
+        output_type=[str, pydantic_ai.DeferredToolRequests],
+    )
+    return asyncio.run(agent.run("go", conversation_id=name)).output.metadata["a"]["approval"]
+
+
+@pytest.mark.parametrize("wait", [wait_in_session, wait_in_langchain, wait_in_pydantic_ai])
+def test_a_named_conversation_has_its_own_approval(wait):
+    shop = Shop(ValueError)
+    first, again = ([wait(shop, name) for name in ("alice", "bob", None)] for _ in range(2))
+    assert len(set(first)) == 3
+    assert again == first

@@ -1,6 +1,6 @@
 // The adapter for the Vercel AI SDK.
-import { types } from "node:util";
-import type { Tool, ToolApprovalStatus, ToolSet } from "ai";
+import { isDeepStrictEqual, types } from "node:util";
+import { asSchema, type Tool, type ToolApprovalStatus, type ToolSet } from "ai";
 import { encode } from "./encode.js";
 import { ApprovalRequired, begin, reject, type Call, type Declaration } from "./guard.js";
 
@@ -43,9 +43,16 @@ function followsRejection(toolCallId: string, messages: any[]): boolean {
   return !isResumed && questions.some((question) => isAnswered(question, false, parts));
 }
 
+/** Names the arguments that have their default value. The gateway has seen the call as the model wrote it, perhaps without these. */
+async function defaultsIn(input: unknown, tool: Tool): Promise<string[]> {
+  const { properties = {} } = await asSchema(tool.inputSchema).jsonSchema;
+  const values = Object(input);
+  return Object.keys(values).filter((name) => isDeepStrictEqual(values[name], Object(properties[name]).default));
+}
+
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
-  const judge = (input: unknown) => begin(name, input, declaration);
+  const judge = async (input: unknown) => begin(name, input, declaration, { defaults: await defaultsIn(input, tool) });
 
   const approve: Approver = async (input, { toolCallId, messages, toolContext: context }) => {
     // The tool's own question comes first. The guard then judges the call in execute.

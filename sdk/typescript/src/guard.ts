@@ -36,7 +36,7 @@ export class ApprovalRequired extends Denied {
   }
 }
 
-const sessions = new AsyncLocalStorage<{ id: string; context: string }>();
+const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; context: string }>();
 const defaultSession = randomUUID();
 let settings: Settings = {};
 let child: Child | undefined;
@@ -53,11 +53,14 @@ export async function close(): Promise<void> {
 
 /**
  * Records the calls that `work` makes as one session. Calls outside it belong to one session of the whole process.
+ * With a `name`, an approval or a rejection is only for sessions of that name, in any process.
  * `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
  */
-export async function session<T>(work: () => T, id: string = randomUUID(), context?: Record<string, unknown>): Promise<Awaited<T>> {
+export async function session<T>(work: () => T, name?: string, context?: Record<string, unknown>): Promise<Awaited<T>> {
+  const id = name ?? randomUUID();
+  const conversation = name ?? sessions.getStore()?.conversation;
   try {
-    return await sessions.run({ id, context: encode(context) }, work); // a copy, so that no tool can change it
+    return await sessions.run({ id, conversation, context: encode(context) }, work); // a copy, so that no tool can change it
   } finally {
     end(id);
   }
@@ -70,15 +73,17 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; call?: string; folder?: string; rejected?: boolean };
+export type Origin = { session?: string; call?: string; folder?: string; rejected?: boolean; defaults?: string[] };
 
 /** Asks the guard about a call. It returns the call if it may run, and throws {@link Denied} otherwise. */
 export async function begin(tool: string, input: unknown, declared: Declaration | undefined, origin: Origin = {}): Promise<Call> {
   const ids = { session: origin.session ?? sessions.getStore()?.id ?? defaultSession, call: origin.call ?? randomUUID() };
+  // An agent CLI brings its own session. Its hook knows no name, and both must ask for the same approval.
+  const conversation = origin.session ? undefined : sessions.getStore()?.conversation;
   let answer: Answer, judged: string, guard: Child;
   try {
     judged = encode(input);
-    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, tool, declared });
+    const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, conversation, tool, declared });
     guard = child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000);
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {

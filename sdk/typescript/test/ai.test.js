@@ -5,6 +5,7 @@ import { ToolLoopAgent, generateText, simulateReadableStream, streamText, tool }
 import { MockLanguageModelV4 } from "ai/test";
 import { govern } from "bizra/ai";
 import { z } from "zod";
+import { Child } from "../dist/child.js";
 import { approvalIn, newFolder, payment, records, sign } from "./laptop.js";
 
 beforeEach(() => void newFolder());
@@ -109,4 +110,13 @@ test("tools that cannot be guarded are named at the start", async () => {
   govern({ askUser: newTool(), getOrder: newTool(() => {}), search: { type: "provider", id: "some.search", isProviderExecuted: true } });
   assert.match((await warned)[0].message, /does not govern.*: askUser, search$/);
   assert.throws(() => govern({}, { refund: payment }), /do not exist: refund/);
+});
+
+test("the guard learns which arguments have the schema's default, so that it finds the gateway's call", async (t) => {
+  const ask = t.mock.method(Child.prototype, "ask");
+  const inputSchema = z.object({ amount: z.number(), currency: z.string().default("EUR"), speed: z.string().default("slow") });
+  const model = modelThatCalls(["refund", { amount: 40, speed: "fast" }]);
+  const result = await generateText({ model, prompt: "go", ...govern({ refund: newTool(() => "paid", { inputSchema }) }) });
+  assert.equal(result.toolResults[0].output, "paid");
+  assert.deepEqual(JSON.parse(`{${ask.mock.calls[0].arguments[0]}}`).defaults, ["currency"]);
 });

@@ -151,3 +151,13 @@ test("each session has its own context for conditions", async () => {
     assert.rejects(getOrders({ customer: "1" }), /no such key: user/),
   ]);
 });
+
+test("a named session has its own approval", async () => {
+  const refund = tool(() => "paid", { name: "refund", ...payment });
+  const attempt = (name) => session(() => refund({ amount: 900 }).catch((error) => error.approval), name);
+  await sign(await attempt("alice"));
+  assert.notEqual(await attempt("bob"), "paid");
+
+  await sign(await attempt());
+  assert.deepEqual([await attempt("alice"), await attempt()], ["paid", "paid"]);
+});

@@ -66,6 +66,7 @@ class Guarded:
 
 
 _session: ContextVar[str] = ContextVar("bizra.session", default="")
+_conversation: ContextVar[str] = ContextVar("bizra.conversation", default="")  # a name that the application chose
 _context: ContextVar[object] = ContextVar("bizra.context", default=None)
 # Holds the function whose call an adapter has judged. The function takes it out, so it passes only once.
 judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
@@ -75,15 +76,18 @@ judged: ContextVar[list[Guarded | None]] = ContextVar("bizra.judged")
 def session(name: str | None = None, *, context: Mapping[str, object] | None = None) -> Iterator[str]:
     """Records the calls of the block, and of the tasks that it starts, as one session. Yields the session's id.
 
+    With a `name`, an approval or a rejection is only for sessions of that name, in any process.
     `context` has facts for the conditions of rules, such as the customer who is signed in. Never take it from the model.
     """
-    name = name or os.urandom(16).hex()
     facts = _context.set(plain(dict(context)) if context else None)  # a copy, so that no tool can change it
+    conversation = _conversation.set(name or _conversation.get())
+    name = name or os.urandom(16).hex()
     token = _session.set(name)
     try:
         yield name
     finally:
         _session.reset(token)
+        _conversation.reset(conversation)
         _context.reset(facts)
         tell({"op": "end", "session": name})
 
@@ -109,6 +113,7 @@ class Call:
         self.tool, self.arguments = tool, {**(self.function.defaults if self.function else {}), **arguments}
         # A model's own id is not used. It may repeat, and two calls would then share one approval.
         self.agent, self.session, self.id, self.folder = guard.agent, current_session(), os.urandom(16).hex(), ""
+        self.conversation = _conversation.get()
         self.context = _context.get()
         self.denial: Denied | None = Denied("bizra has not judged this call")
         self.output: object = None
@@ -143,6 +148,8 @@ class Call:
         defaults = self.function.defaults if self.function else {}
         if unchanged := [name for name, value in defaults.items() if plain(value) == plain(self.arguments.get(name))]:
             more["defaults"] = unchanged
+        if self.conversation:
+            more["conversation"] = self.conversation
         if self.context:
             more["context"] = self.context
         if rejected:

@@ -58,6 +58,7 @@ class _Integration:
         call = Call(name, arguments, function, self.declarations)
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
+        call.conversation = ""  # the CLI's own hook knows no name, and both must ask for the same approval
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         first = self.running.setdefault(call.id, call) is call
         denial, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}

@@ -54,7 +54,12 @@ class Govern(AgentMiddleware[Any, Any]):
 
     def _call(self, request: ToolCallRequest, first: str, second: str) -> Call:
         function = getattr(request.tool, first, None) or getattr(request.tool, second, None)
-        return Call(request.tool_call["name"], request.tool_call["args"], function, self.declarations)
+        call = Call(request.tool_call["name"], request.tool_call["args"], function, self.declarations)
+
+        thread = request.runtime.config.get("configurable", {}).get("thread_id")
+        if thread is not None:
+            call.conversation = str(thread)
+        return call
 
 
 def _answers(request: ToolCallRequest) -> list[Any]:

@@ -1,5 +1,6 @@
 """Governs the tools of Pydantic AI. A call that needs a person ends the run with `DeferredToolRequests`."""
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -9,6 +10,9 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ._call import ApprovalRequired, Call, Declarations, not_guarded
+
+# The framework gives a conversation without a name a UUID of version 7.
+_MADE_UP = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
 
 
 @dataclass
@@ -41,6 +45,9 @@ class _Toolset(WrapperToolset[Any]):
             source = source.source_tool
         schema = getattr(getattr(source, "call_func", None), "__self__", None)
         call = Call(name, tool_args, getattr(schema, "function", None), self.declarations)
+        if ctx.conversation_id and not _MADE_UP.fullmatch(ctx.conversation_id):
+            call.conversation = ctx.conversation_id
+
         if not ctx.tool_call_approved and _was_rejected(name, ctx):
             await call.abegin(rejected=True)  # a repeat must not run with the signature of the rejected call
         denial = await call.abegin()
