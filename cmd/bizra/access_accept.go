@@ -62,7 +62,7 @@ Access ends when the operator who gave it leaves. With --from you take it over, 
 		Example: `  bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
   bizra access accept us ap af
-  bizra access accept ada-laptop.approver --team finance
+  bizra access accept ada-laptop.approver --teams finance
   bizra access accept --from operator-2689`,
 		RunE: opts.onNode(opts.run),
 	}
@@ -70,7 +70,7 @@ Access ends when the operator who gave it leaves. With --from you take it over, 
 	opts.addAcceptFlags(cmd)
 	cmd.Flags().StringVar(&opts.from, "from", "", "take over all access that this `operator` gave")
 	addTeamFlag(cmd, &opts.teams, "an approver")
-	cmd.MarkFlagsMutuallyExclusive("from", "team")
+	cmd.MarkFlagsMutuallyExclusive("from", "teams")
 	return cmd
 }
 
@@ -113,7 +113,7 @@ func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, 
 	return opts.promote(cmd, operator, voters)
 }
 
-// giveTeams puts an accepted approver into the teams of --team, if there are any.
+// giveTeams puts an accepted approver into the teams of --teams, if there are any.
 func (opts *accessAcceptOptions) giveTeams(cmd *cobra.Command, operator *operate.Operator, name string) error {
 	if len(opts.teams) == 0 {
 		return nil
@@ -148,7 +148,7 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 		case isOpenInvitation(g) && len(names) > 1:
 			return nil, usagef("%s is still an invitation: name it alone to wait for its newcomers", name)
 		case len(opts.teams) > 0 && (g.Role != string(grant.Approver) || g.Kind != string(grant.KindKey)):
-			return nil, usagef("--team is for an approver who waits: `bizra agent teams %s` sets other teams", name)
+			return nil, usagef("--teams is for an approver who waits: `bizra agent teams %s` sets other teams", name)
 		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
 			return nil, usagef("--replace is for a voter or a region, and %s has the role %s", name, g.Role)
 		}

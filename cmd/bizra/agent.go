@@ -137,7 +137,7 @@ func parseAgent(flag, text string) (operate.Agent, error) {
 }
 
 func addTeamFlag(cmd *cobra.Command, teams *[]string, members string) {
-	cmd.Flags().StringSliceVar(teams, "team", nil, "`name` of a team for "+members+"; may be repeated")
+	cmd.Flags().StringSliceVar(teams, "teams", nil, "`names` of the teams for "+members+", with commas")
 }
 
 type agentTeamsOptions struct {

@@ -49,7 +49,7 @@ Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check --agent support-bot --tool refund --args '{"amount": 900}'
   bizra check --constitution policy.yaml 'dropdb shop'
-  bizra check --constitution rules.yaml --region --team support --tool refund
+  bizra check --constitution rules.yaml --layer region --teams support --tool refund
   bizra check --proof proof.json`,
 		RunE: opts.run,
 	}

@@ -40,7 +40,7 @@ func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*rulebook.InForce, 
 	if opts.isLocal() {
 		return nil, usagef("--proof: a region judges proofs, and it does not know the rules of a %s", opts.layer())
 	}
-	if opts.constitution != "" && !opts.region {
+	if opts.constitution != "" && opts.layer() != effect.RegionLayer {
 		chosen, err := readConstitution(cmd, opts.constitution)
 		return &rulebook.InForce{Constitution: chosen, Region: &constitution.Layer{}}, err
 	}
@@ -49,7 +49,7 @@ func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*rulebook.InForce, 
 	if err != nil {
 		return nil, fmt.Errorf("read the constitution in force (with --constitution FILE, no node is needed): %w", err)
 	}
-	if opts.region {
+	if opts.layer() == effect.RegionLayer {
 		file, err := readRules(cmd, opts.constitution, effect.RegionLayer, settings.PolicyOf(rules.Constitution))
 		if err != nil {
 			return nil, err

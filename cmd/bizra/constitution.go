@@ -21,12 +21,12 @@ import (
 func newConstitutionCommand() *cobra.Command {
 	return group("constitution", "Show and test the rules for agents, and put them in force",
 		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
-part of the federation document. Three further layers can add rules, but weaken none: a region's (--region), your own
-on this machine (--person), and the file bizra.yaml in a project (--project).`,
+part of the federation document. Three further layers can add rules, but weaken none: a region's, a person's
+on their machine, and the file bizra.yaml in a project. --layer chooses one.`,
 		`  bizra constitution show > policy.yaml
   bizra constitution test policy.yaml --since 7d
   bizra constitution apply policy.yaml
-  bizra constitution apply --region rules.yaml`,
+  bizra constitution apply --layer region rules.yaml`,
 		newConstitutionShowCommand(), newConstitutionTestCommand(), newConstitutionApplyCommand())
 }
 
@@ -45,12 +45,12 @@ func newConstitutionShowCommand() *cobra.Command {
 		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
 takes. Comments are not kept.`,
 		Example: `  bizra constitution show
-  bizra constitution show --region > rules.yaml
+  bizra constitution show --layer region > rules.yaml
   bizra constitution show --default > policy.yaml`,
 		RunE: opts.run,
 	}
 
-	opts.addLayerFlags(cmd, "print")
+	opts.addLayerFlags(cmd, "to print")
 	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, with its comments")
 	return cmd
 }
@@ -86,13 +86,13 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, erro
 		return nil, usagef("--default: a %s has no default rules", opts.layer())
 	case opts.builtIn:
 		return builtInConstitution().Canonical(), nil
-	case opts.person:
+	case opts.layer() == effect.PersonLayer:
 		policy, err := policyHere()
 		if err != nil {
 			return nil, err
 		}
 		return constitution.Stack(policy.Person).Canonical(), nil
-	case opts.project:
+	case opts.layer() == effect.ProjectLayer:
 		return opts.projectRules(cmd)
 	}
 
@@ -100,12 +100,12 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, erro
 	if err != nil {
 		return nil, fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
 	}
-	if opts.region {
+	if opts.layer() == effect.RegionLayer {
 		return rules.Region.Canonical(), nil
 	}
 
 	if added := len(rules.Region.Rules); added > 0 {
-		note(cmd, "Region %s adds %s: see `bizra constitution show --region`.",
+		note(cmd, "Region %s adds %s: see `bizra constitution show --layer region`.",
 			rules.Answer.Region, format.Count(added, "rule", "rules"))
 	}
 	return rules.Constitution.Canonical(), nil

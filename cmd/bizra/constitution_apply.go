@@ -43,12 +43,12 @@ see "bizra federation propose". The command does not change whether the region r
 
 The other layers only add rules, so they need nobody else's consent. To empty one, apply a file with "rules: []".`,
 		Example: `  bizra constitution apply policy.yaml
-  bizra constitution apply --region rules.yaml
-  bizra constitution apply --person mine.yaml`,
+  bizra constitution apply --layer region rules.yaml
+  bizra constitution apply --layer person mine.yaml`,
 		RunE: opts.run,
 	}
 
-	opts.addLayerFlags(cmd, "replace")
+	opts.addLayerFlags(cmd, "to replace")
 	opts.addChangeFlags(cmd)
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
 	return cmd
@@ -59,9 +59,9 @@ func (opts *constitutionApplyOptions) run(cmd *cobra.Command, args []string) err
 	switch {
 	case err != nil:
 		return err
-	case opts.project:
+	case opts.layer() == effect.ProjectLayer:
 		return opts.applyToProject(cmd, args[0], file)
-	case opts.person:
+	case opts.layer() == effect.PersonLayer:
 		return opts.applyToPerson(cmd, args[0], file)
 	default:
 		return opts.applyInRegion(cmd, args[0], file)
@@ -98,11 +98,11 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 	if own && isNoOperator(change.document, opts.operatorKey) {
 		return fmt.Errorf("the operators of federation %s decide about its constitution, "+
 			"and you are not one of them: ask them, or name the key of one with --operator-key; "+
-			"--person adds rules for this machine", change.document.Name)
+			"--layer person adds rules for this machine", change.document.Name)
 	}
 
 	replace := opts.replaceConstitution
-	if opts.region {
+	if opts.layer() == effect.RegionLayer {
 		replace = opts.replaceRegionRules
 	}
 	if err := replace(cmd, change); err != nil {

@@ -54,13 +54,13 @@ that change. The ledger has no arguments, so a new condition or sum gives "unkno
 The exit code is 1 if there is a fault, or if a case has an unexpected decision.`,
 		Example: `  bizra constitution test policy.yaml
   bizra constitution test policy.yaml --cases cases/
-  bizra constitution test --region rules.yaml --since 7d`,
+  bizra constitution test --layer region rules.yaml --since 7d`,
 		RunE: opts.run,
 	}
 
 	cmd.Flags().StringVar(&opts.cases, "cases", "", "`path` of a file or a folder with cases")
 	cmd.Flags().StringVar(&opts.since, "since", "", "replay the region's calls since this `time`: 2h, 7d or a date")
-	opts.addLayerFlags(cmd, "the file has")
+	opts.addLayerFlags(cmd, "of the file")
 	return cmd
 }
 

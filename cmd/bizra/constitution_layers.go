@@ -22,38 +22,25 @@ import (
 type layerOptions struct {
 	clientOptions
 
-	region, person, project bool
+	layerName string
 }
 
-// addLayerFlags adds a flag for each layer beside the federation's. Their help begins with lead.
-func (opts *layerOptions) addLayerFlags(cmd *cobra.Command, lead string) {
+// addLayerFlags adds --layer and --node. purpose continues the help after "layer".
+func (opts *layerOptions) addLayerFlags(cmd *cobra.Command, purpose string) {
 	opts.addNodeFlag(cmd)
-	cmd.Flags().BoolVar(&opts.region, "region", false, lead+" the rules that your region adds")
-	cmd.Flags().BoolVar(&opts.person, "person", false, lead+" your own rules on this machine")
-	cmd.Flags().BoolVar(&opts.project, "project", false, lead+" the rules of a project")
-	checkFirst(cmd, func() error {
-		if (opts.region && opts.isLocal()) || (opts.person && opts.project) {
-			return usagef("give only one of --region, --person and --project")
-		}
-		return nil
-	})
+
+	const choices = "federation, region, person or project"
+	layers := []effect.Layer{effect.FederationLayer, effect.RegionLayer, effect.PersonLayer, effect.ProjectLayer}
+	cmd.Flags().StringVar(&opts.layerName, "layer", string(effect.FederationLayer), "`layer` "+purpose+": "+choices)
+	restrict(cmd, "layer", &opts.layerName, "it must be "+choices, oneOf(effect.Strings(layers)...))
 }
 
-func (opts *layerOptions) layer() effect.Layer {
-	switch {
-	case opts.region:
-		return effect.RegionLayer
-	case opts.person:
-		return effect.PersonLayer
-	case opts.project:
-		return effect.ProjectLayer
-	default:
-		return effect.FederationLayer
-	}
-}
+func (opts *layerOptions) layer() effect.Layer { return effect.Layer(opts.layerName) }
 
 // isLocal reports whether the layer is one that no region knows.
-func (opts *layerOptions) isLocal() bool { return opts.person || opts.project }
+func (opts *layerOptions) isLocal() bool {
+	return opts.layer() == effect.PersonLayer || opts.layer() == effect.ProjectLayer
+}
 
 // governorIfSetUp returns nil if the user has not run `bizra up`.
 func governorIfSetUp() (*govern.Governor, error) {
@@ -104,7 +91,7 @@ func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, err
 	switch {
 	case opts.isLocal():
 		return policyHere()
-	case !opts.region:
+	case opts.layer() != effect.RegionLayer:
 		return &settings.Policy{}, nil
 	case !opts.hasRegion():
 		note(cmd, "Without a login or --node, the file is added to the built-in constitution.")
@@ -147,7 +134,7 @@ func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings
 
 	if _, asLayer := constitution.ParseLayer(text, effect.RegionLayer, builtInConstitution().Labels); asLayer == nil {
 		if _, asWhole := constitution.Parse(text); asWhole != nil {
-			note(cmd, "If %s only adds rules to a constitution, name its layer: --region, --person or --project.", path)
+			note(cmd, "If %s only adds rules to a constitution, add --layer region, person or project.", path)
 		}
 	}
 	err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
@@ -196,16 +183,16 @@ func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
 	flags.StringVar(&opts.constitution, "constitution", "", "`file` with the rules to try (default: those in force)")
 	flags.StringVar(&opts.who.Agent, "agent", "", "judge as the agent with this `name`, with its owner and teams")
 	flags.StringVar(&opts.who.Owner, "owner", "", "judge as an agent of the owner with this `name`")
-	flags.StringSliceVar(&opts.who.Teams, "team", nil, "judge as a member of the team with this `name`")
-	opts.addLayerFlags(cmd, "the file in --constitution has")
+	flags.StringSliceVar(&opts.who.Teams, "teams", nil, "judge as a member of the teams with these `names`")
+	opts.addLayerFlags(cmd, "of the file in --constitution")
 
 	checkFirst(cmd, func() error {
 		if layer := opts.layer(); layer != effect.FederationLayer && opts.constitution == "" {
-			return usagef("--%s says what the file in --constitution is: without one, all layers count", layer)
+			return usagef("--layer %s says what the file in --constitution is: without one, all layers count", layer)
 		}
 		for _, team := range opts.who.Teams {
 			if err := effect.CheckTeam(team); err != nil {
-				return usagef("--team: %w", err)
+				return usagef("--teams: %w", err)
 			}
 		}
 		return nil
@@ -226,7 +213,7 @@ func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 		return policyHere()
 	}
 
-	asksAboutOthers := opts.describesAgent() || opts.nodeOption() != ""
+	asksAboutOthers := opts.describesAgent() || len(opts.namedNodes()) > 0
 	if gov, _ := governorIfSetUp(); gov != nil && !asksAboutOthers {
 		note(cmd, "These are the rules of this machine. For an agent in your region, add --agent NAME.")
 		return gov.Policy()
@@ -261,13 +248,13 @@ func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*e
 	}
 	agents, err := rulebook.Agents(cmd.Context(), region)
 	if err != nil {
-		return nil, fmt.Errorf("look up --agent (with --team or --owner, that is not needed): %w", err)
+		return nil, fmt.Errorf("look up --agent (with --teams or --owner, that is not needed): %w", err)
 	}
 
 	registered := rulebook.FindAgent(agents, opts.who.Agent)
 	if registered == nil {
 		note(cmd, "The region has no agent %q yet, so it has no owner and no teams here. "+
-			"Give them with --owner and --team.", opts.who.Agent)
+			"Give them with --owner and --teams.", opts.who.Agent)
 	}
 	return cmp.Or(registered, &opts.who), nil
 }

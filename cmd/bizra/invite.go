@@ -49,7 +49,7 @@ secret. By default it works once, within an hour.
   laptop    a person's machine, with its agents
   agent     a program or a container that submits proofs
   reader    a person who reads entries and texts
-  approver  a reader who also decides about calls that wait: for a --team, or for the agents of an --owner
+  approver  a reader who also decides about calls that wait: for its --teams, or for the agents of an --owner
   operator  a person who changes voters, rules and access
   region    another organization's region
 
@@ -61,7 +61,7 @@ With --yes it accepts whoever comes first, even a thief of the line.
 		Example: `  bizra invite voter --uses 2
   bizra invite voter --replace eu-1
   bizra invite laptop --name ada-laptop --owner ada --valid 3d
-  bizra invite approver --name fay --team finance
+  bizra invite approver --name fay --teams finance
   bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
 		RunE: opts.onNode(opts.run),
 	}

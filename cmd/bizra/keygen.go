@@ -15,8 +15,8 @@ import (
 )
 
 type keygenOptions struct {
-	out  string
-	show string
+	out    string
+	public string
 }
 
 func newKeygenCommand() *cobra.Command {
@@ -28,25 +28,25 @@ func newKeygenCommand() *cobra.Command {
 		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public
 key. The file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
 
-With --show, it prints the public key of an existing file instead. The file can be any key that other commands accept:
+With --public, it prints the public key of an existing file instead. The file can be any key that other commands accept:
 a key from keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) whose private key is in an
 SSH agent.`,
-		Example: "  bizra keygen --out agent.key\n  bizra keygen --show id_ed25519.pub",
+		Example: "  bizra keygen --out agent.key\n  bizra keygen --public id_ed25519.pub",
 		RunE:    opts.run,
 	}
 
 	cmd.Flags().StringVar(&opts.out, "out", "", "file for the new key; it must not exist")
-	cmd.Flags().StringVar(&opts.show, "show", "", "print the public key of this existing key `file`")
+	cmd.Flags().StringVar(&opts.public, "public", "", "print the public key of this existing key `file`")
 	return cmd
 }
 
 func (opts *keygenOptions) run(cmd *cobra.Command, _ []string) error {
-	if isGiven(cmd, "show") {
-		key, err := openKey("show", opts.show, "name a key file")
+	if isGiven(cmd, "public") {
+		key, err := openKey("public", opts.public, "name a key file")
 		if err != nil {
 			return err
 		}
-		return showPublic(cmd, opts.show, key)
+		return showPublic(cmd, opts.public, key)
 	}
 
 	if err := need("out", opts.out, "name the file for the new key"); err != nil {

@@ -127,9 +127,6 @@ func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, er
 	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err == nil {
 		return opts.openCalls(cmd)
 	}
-	if len(name) == wire.ShortIDDigits { // a region knows these ids too
-		return opts.openCalls(cmd)
-	}
 
 	local, err := openLocalCalls()
 	if errors.Is(err, userdir.ErrNotSetUp) {
@@ -137,6 +134,13 @@ func (opts *clientOptions) callsWith(cmd *cobra.Command, name string) (calls, er
 	}
 	if err != nil {
 		return nil, err
+	}
+
+	// A region knows the ids of waiting calls too, also those of other machines.
+	if len(name) == wire.ShortIDDigits {
+		if _, err := local.Named(cmd.Context(), name); err != nil {
+			return opts.openCalls(cmd)
+		}
 	}
 
 	// A login or $BIZRA_NODE may name another ledger than the call's, so the command goes on with this machine's nodes.

@@ -153,7 +153,7 @@ func TestReplayKnowsAgentTimeAndEarlierCalls(t *testing.T) {
 	})
 
 	for team, want := range map[string]string{"a": `"calls":3,"asked":0,"denied":1`, "b": `"denied":0`} {
-		got := outputOf(t, "", "replay", "--json", "--person", "--constitution", "mine.yaml", "--team", team, "past.jsonl")
+		got := outputOf(t, "", "replay", "--json", "--layer=person", "--constitution", "mine.yaml", "--teams", team, "past.jsonl")
 		if !strings.Contains(got, want) {
 			t.Errorf("replayed as team %s: got %s, want %s", team, got, want)
 		}

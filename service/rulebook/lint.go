@@ -258,7 +258,7 @@ func (f *File) CheckNames(agents []wire.Agent) {
 			}
 		}
 		if team := rule.ApproverTeam(); team != "" && !exists(rule.By, true) {
-			lint.warn("by", "%s has no approver yet: see `bizra invite approver --team %s`", rule.By, team)
+			lint.warn("by", "%s has no approver yet: see `bizra invite approver --teams %s`", rule.By, team)
 		}
 	}
 }

@@ -363,7 +363,7 @@ func TestUseConstitution(t *testing.T) {
 	}
 
 	// The other layers come and go with one signature each.
-	for _, layer := range []string{"--region", "--person"} {
+	for _, layer := range []string{"--layer=region", "--layer=person"} {
 		for _, list := range []string{"[{name: no-shell, deny: {tool: Bash}}]", "[]"} {
 			write("rules: " + list)
 			screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "constitution", "apply", layer, rules, "--yes")

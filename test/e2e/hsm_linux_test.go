@@ -57,8 +57,8 @@ func TestKeysInAToken(t *testing.T) {
 			copyFile(t, public, filepath.Join(v.Home, name))
 		}
 	}
-	r.MustBizra("federation", "propose", "--from", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", ada)),
-		"--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", r.Operator)), "--out", next)
+	r.MustBizra("federation", "propose", "--from", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", ada)),
+		"--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--public", r.Operator)), "--out", next)
 	r.MustBizra("federation", "propose", next, "--operator-key", r.Operator, "--node", node)
 	certified("keys-in-a-token")
 	to := r.Others(r.Leader())[0].Name

@@ -47,7 +47,7 @@ func TestApprovalsOnSeparateHosts(t *testing.T) {
 	tour.followText(`admin$ bizra invite laptop --name ada
 		bizra up --team bz1l…
 		ada$ bizra up --team bz1l… --approver --yes
-		admin$ bizra access accept ada.approver --team finance
+		admin$ bizra access accept ada.approver --teams finance
 		Let … approve calls for team finance, and those of the agents of ada? [y/N] y
 		pod-1$ ` + shop + `
 		waits as 77d4…

@@ -27,7 +27,7 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	fresh := filepath.Join(a.Dir, "new-operator.key")
 	newOperator := strings.TrimSpace(a.MustBizra("keygen", "--out", fresh))
 	newRecovery := strings.TrimSpace(a.MustBizra("keygen", "--out", filepath.Join(a.Dir, "new-recovery.key")))
-	old := a.MustBizra("keygen", "--show", a.Operator)
+	old := a.MustBizra("keygen", "--public", a.Operator)
 	a.MustBizra("federation", "propose", "--from", a.Document, "--region", "a", "--new-keys", keys, "--add-operator", newOperator, "--remove-operator", strings.TrimSpace(old), "--recovery-key", newRecovery, "--out", second)
 	holder := operator{a.Voters[0], filepath.Join(filepath.Dir(a.Document), "recovery", "a.key")} // only its holder may replace the recovery key
 	agree(t, a, second, holder, operatorOf(f[1]), operatorOf(f[2]))

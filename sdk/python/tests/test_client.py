@@ -89,7 +89,7 @@ def test_keys_are_those_of_bizra(tmp_path: Path) -> None:
     assert key.public in printed
     key.save(tmp_path / "python.key")
     assert (tmp_path / "python.key").read_text() == (tmp_path / "go.key").read_text()
-    assert bizra("keygen", "--show", tmp_path / "python.key").startswith(key.public)
+    assert bizra("keygen", "--public", tmp_path / "python.key").startswith(key.public)
     with pytest.raises(FileExistsError):
         Key().save(tmp_path / "go.key")
     (tmp_path / "go.key").write_text("no key")

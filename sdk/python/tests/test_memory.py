@@ -25,7 +25,7 @@ def team(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Client]
         bizra(*register, "ada", "--approver-agent", "signer=" + keys["signer"].public)
         for name in "ada", "bo":
             keys[name].save(folder / name)
-            bizra(*register, name, "--team", "shop", "--agent", f"{name}={folder / name}")
+            bizra(*register, name, "--teams", "shop", "--agent", f"{name}={folder / name}")
         with (
             Client(keys["ada"], url, agent_id="ada") as ada,
             Client(keys["signer"], url, agent_id="signer") as signer,
