@@ -305,10 +305,17 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 
 	for range fsm.RequestsMax / fsm.OpenRequestsMax {
+		// A refused step leaves its session where it is, so one session serves all.
+		session := fmt.Sprint("s", s.signed)
+		opened := s.want(pci.Success, s.works("one"))
+		sender := s.fed.Agent(s.agent("one").ID, s.now)
+		sender.Key = fsmtest.Key("one")
+
 		for range fsm.OpenRequestsMax {
 			s.now += 1000 // refusals have a rate
 			amount++
-			s.refuses(s.asks("one", amount), outcome.ReasonApprovalNeeded)
+			step := to(session, "computing", "tool", "refund", "via", []any{"active"}, "request", requestOf(amount))
+			s.refuses(sender.Sign(action.SessionTransition, step, opened.Head, s.fresh), outcome.ReasonApprovalNeeded)
 		}
 		s.refuses(s.asks("one", 0), outcome.ReasonRequestsFull)
 		pass(10 * minute)

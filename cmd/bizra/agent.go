@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/service/rulebook"
 )
 
 func newAgentCommand() *cobra.Command {
@@ -272,19 +274,40 @@ func newAgentShowCommand() *cobra.Command {
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent show alice",
 		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region
-throttles or mutes it. All values are as of the time of the region's last entry.`,
-		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, args []string) (*client.AgentRecord, error) {
-			a, err := region.Agent(cmd.Context(), args[0])
-			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents",
-				args[0])
-		}, printAgent),
+throttles or mutes it. All values are as of the time of the region's last entry.
+
+For the name that replicas share, it shows one of them, if possible one that has access.`,
+		RunE: reads(opts, readAgent, printAgent),
 	})
+}
+
+func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*client.AgentRecord, error) {
+	name := args[0]
+	record, err := region.Agent(cmd.Context(), name)
+	if !errors.Is(err, client.ErrNotFound) {
+		return record, err
+	}
+
+	agents, err := rulebook.Agents(cmd.Context(), region)
+	if err != nil {
+		return nil, fmt.Errorf("the region has no agent %q, and did not list its replicas: %w", name, err)
+	}
+	replica := rulebook.FindAgent(agents, name)
+	if replica == nil {
+		return nil, fmt.Errorf("the region has no agent %q: `bizra agent list` shows the registered agents", name)
+	}
+
+	remark(cmd, "This is one agent with the name %s. `bizra agent list` shows all.", name)
+	return region.Agent(cmd.Context(), replica.Agent)
 }
 
 func printAgent(w io.Writer, agent *client.AgentRecord) {
 	fmt.Fprintf(w, "agent\t%s (%s) of %s\n", agent.AgentID, agent.AgentType, agent.Owner)
 	fmt.Fprintf(w, "public key\t%s\n", agent.PublicKey)
 	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(agent.Registered.String()), revoked(&agent.Agent))
+	if len(agent.Teams) > 0 {
+		fmt.Fprintf(w, "teams\t%s\n", strings.Join(agent.Teams, ", "))
+	}
 	if agent.Approver {
 		fmt.Fprintf(w, "approver\tof other agents of %s\n", agent.Owner)
 	}

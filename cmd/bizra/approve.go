@@ -33,12 +33,15 @@ const (
 
 // listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
 func listWaiting(cmd *cobra.Command, desks approver.Desks) error {
-	calls, err := desks.Waiting(cmd.Context())
+	list, err := desks.Waiting(cmd.Context())
+	calls := list.Calls
 	switch {
 	case err != nil && len(calls) == 0:
 		return err
 	case err != nil:
 		note(cmd, "More calls may wait, because a region does not answer: %v", err)
+	case list.More:
+		note(cmd, "There are more calls, which follow when these are decided. `bizra approve ID` finds any call.")
 	case len(calls) == 0:
 		return showf(cmd, calls, "no call waits for an approval\n")
 	}

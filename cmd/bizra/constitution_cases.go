@@ -241,6 +241,9 @@ func writeImpact(w io.Writer, impact *rulebook.Impact) {
 	}
 	for _, change := range impact.Changes {
 		what := fmt.Sprintf("%s to %s", change.From, change.To)
+		if change.FromBy != change.ToBy {
+			what = fmt.Sprintf("by %s to by %s", cmp.Or(change.FromBy, "anybody"), cmp.Or(change.ToBy, "anybody"))
+		}
 		if change.Unknown != "" {
 			what = "unknown: " + change.Unknown
 		}

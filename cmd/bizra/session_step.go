@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,9 +14,11 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one
@@ -50,6 +53,10 @@ type sessionStepOptions struct {
 	command       string
 	operation     string
 	input         string
+	tool          string
+	args          string
+	amounts       []string
+	ask           bool
 	operationType string
 	effect        []string
 	task          string
@@ -76,6 +83,9 @@ FATE needs a complete description: --description, and either --command or --oper
 The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name
 them with --effect, or say --type read. Otherwise they are signed as unknown.
 
+With --ask, the step is denied until a person approves it with "bizra approve". Then the same command is accepted once.
+step evaluates no conditions, so a rule with "when" applies to every call that it selects.
+
 Work happens in the state computing. Without --to, the step leads the session there, through the states on the way.
 Earlier work is first recorded as validated. To record that it failed, or to end the session, use --to failed or --to
 terminated.
@@ -87,6 +97,8 @@ terminated.
   bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
   bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' \
       --approver-key operators/a.key
+  bizra session step s1 --key agent.key --tool refund --args '{"amount":900}' --amount amount=900 \
+      --effect send:money:remote --description 'Refund the sofa' --ask
   bizra session step s1 --key agent.key --to failed
   bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
 		RunE: opts.signsSteps(opts.run),
@@ -98,6 +110,7 @@ terminated.
 	cmd.Flags().StringVar(&opts.operation, "operation", "",
 		"name of the operation; it stays in the ledger for ever (default with --command: run_command)")
 	cmd.Flags().StringVar(&opts.input, "input", "", "what the operation works on")
+	opts.addCallFlags(cmd)
 	cmd.Flags().StringVar(&opts.operationType, "type", "", "read, write, delete, send or execute (default: execute)")
 	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
 		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
@@ -125,6 +138,14 @@ terminated.
 		"with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
 	opts.addSubmitFlags(cmd)
 	return cmd
+}
+
+func (opts *sessionStepOptions) addCallFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.tool, "tool", "", "`name` by which rules select the step; also the default operation")
+	cmd.Flags().StringVar(&opts.args, "args", "", "arguments of the tool as a `JSON` object, in place of --input")
+	cmd.Flags().StringArrayVar(&opts.amounts, "amount", nil,
+		"`NAME=NUMBER`: an argument that a limit adds up; may be repeated")
+	cmd.Flags().BoolVar(&opts.ask, "ask", false, "send the step to its approvers, or use the approval that they gave")
 }
 
 // signsSteps returns the RunE of a command that signs proofs for the session in its argument.
@@ -157,7 +178,8 @@ func adviceInFlags() []string {
 		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
 			"repeat the call with its id in data.approval instead.",
 		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
-			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve.",
+			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
+			"With --ask, it waits for `bizra approve` instead.",
 
 		"data.operation_type", "--type",
 		"its operation_type", "its --type",
@@ -199,10 +221,15 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		action.Input = move.Input
 		action.Description = cmp.Or(action.Description, move.Description)
 	}
-	if opts.approverKey != "" || opts.approve {
-		if action.Approval, err = sub.approve(cmd, opts.approverKey, action, id); err != nil {
-			return err
-		}
+
+	switch {
+	case opts.ask:
+		action, err = sub.ask(cmd, action)
+	case opts.approves():
+		action.Approval, err = sub.approve(cmd, opts.approverKey, action, id)
+	}
+	if err != nil {
+		return err
 	}
 
 	p, err := action.Transition(id, to, via...)
@@ -210,6 +237,21 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		return err
 	}
 	return sub.Submit(cmd.Context(), p, !given)
+}
+
+func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" || opts.approve }
+
+// ask makes an action a request, or gives it its approval. It prints what the receipt will not say.
+func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, error) {
+	a, request, err := s.region.WithApproval(cmd.Context(), a, s.Sender)
+	switch {
+	case err != nil:
+	case request.Reason != "":
+		note(cmd, "%s has rejected this call: %s", visible(request.Approver), visible(request.Reason))
+	case request.State == "", request.State == outcome.RequestWaiting:
+		note(cmd, "Asking for an approval. Repeat this command after `bizra approve %s`.", wire.ShortID(request.Call))
+	}
+	return a, err
 }
 
 // viaStates returns the states that --via names.
@@ -277,7 +319,8 @@ func (s *submission) endWork(ctx context.Context, id string) error {
 // action returns the action that the command line describes.
 func (opts *sessionStepOptions) action() (client.Action, error) {
 	action := client.Action{
-		Operation:   opts.operation,
+		Operation:   cmp.Or(opts.operation, opts.tool),
+		Tool:        opts.tool,
 		Type:        opts.operationType,
 		Description: opts.description,
 		Task:        opts.task,
@@ -318,5 +361,34 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 		action.Units = n
 	}
 
-	return action, nil
+	err := opts.addCall(&action)
+	return action, err
+}
+
+// addCall gives an action the arguments and amounts of the command line.
+func (opts *sessionStepOptions) addCall(action *client.Action) error {
+	if opts.ask && opts.approves() {
+		return usagef("--ask waits for another person: leave out --approver-key and --approve")
+	}
+
+	if opts.args != "" {
+		args, err := pci.Parse([]byte(opts.args), pci.Limits{})
+		if err != nil || args.Kind() != pci.ObjectKind || action.Input != nil {
+			return usagef(`--args must be a JSON object, such as '{"amount":900}', without --input and --command`)
+		}
+		action.Input = args
+	}
+
+	action.Amounts = map[string]int64{}
+	for _, text := range opts.amounts {
+		name, digits, _ := strings.Cut(text, "=")
+		number, err := strconv.ParseFloat(digits, 64)
+		inRange := number >= 0 && number <= effect.AmountMax/effect.AmountUnit
+		if name == "" || err != nil || !inRange {
+			return usagef("--amount %q: write NAME=NUMBER, such as amount=19.99, from 0 to %s",
+				text, effect.FormatAmount(effect.AmountMax))
+		}
+		action.Amounts[name] = int64(math.Round(number * effect.AmountUnit))
+	}
+	return nil
 }

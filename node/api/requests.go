@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -23,6 +24,7 @@ const (
 	approverParam = "approver"
 	callParam     = "call"
 	stateParam    = "state"
+	skipParam     = "skip"
 
 	// requestsPerPage is small, because each request can have two texts of 64 KiB.
 	requestsPerPage = 10
@@ -39,12 +41,16 @@ func (s *Server) requestRoutes() []route {
 		string(outcome.RequestWaiting), string(outcome.RequestApproved),
 		string(outcome.RequestRejected), string(outcome.RequestExpired),
 	}}
+	skip := param{
+		in: inQuery, name: skipParam, choices: []string{"agent"},
+		about: "With `after`: leave out the further calls of the agent at which that page ended",
+	}
 
 	return []route{
 		get(access.Agent, "/v1/approvals", "List the calls that have asked for approval", wire.Requests{}, s.inbox,
 			like(approver, digestPattern, "a public key, "+hexDigits), state,
 			like(prefix, callPrefixPattern, "the id of a call, up to "+hexDigits),
-			after(), limit(requestsPerPage, requestsPerPage), consistency()).showing(),
+			after(), skip, limit(requestsPerPage, requestsPerPage), consistency()).showing(),
 		get(access.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of a call that has asked for approval",
 			wire.Request{}, s.oneRequest,
 			id("Id of the agent, or of one of its replicas"), like(call, digestPattern, "the id of a call, "+hexDigits),
@@ -80,6 +86,11 @@ func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
 	filter := fsm.RequestFilter{After: a[afterParam], State: outcome.RequestState(a[stateParam]), Call: a[callParam]}
 	if key := new([32]byte); pci.DecodeHex(key[:], a[approverParam]) {
 		filter.Approver = key
+	}
+
+	// A position is an account, a hyphen, and a call in hexadecimal digits. These all sort before z.
+	if account, _, found := strings.Cut(filter.After, "-"); found && a[skipParam] != "" {
+		filter.After = account + "-z"
 	}
 
 	who, _ := r.Context().Value(viewerKey{}).(viewer)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -124,6 +126,42 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 	for _, err := range []error{listErr, oneErr} {
 		if err == nil || !strings.Contains(err.Error(), "do not approve") {
 			t.Errorf("a node that shows another text gives %v, want a warning", err)
+		}
+	}
+}
+
+func TestAFloodHidesNoOtherAgent(t *testing.T) {
+	r, s := refundsRegion(t)
+	for name, calls := range map[string]int{"flood": 40, "flood-too": 40, "a": 1, "b": 1, "c": 1} {
+		agent := r.Enroll(name, "shop")
+		for i := range calls {
+			r.Ask(agent, "refund", fmt.Sprint(i))
+		}
+	}
+
+	var pages atomic.Int64
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		pages.Add(1)
+		s.Handler().ServeHTTP(w, r)
+	}))
+	defer node.Close()
+	c, err := client.New(client.Config{URLs: []string{node.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	_, tokens := withRoles()
+	desk := approver.Desk{Region: c.WithToken(tokens[access.Reader])}
+	for _, want := range []struct {
+		countMax, calls int
+		more            bool
+		pagesMax        int64 // with one for the approved calls
+	}{{1, 1, true, 2}, {25, 5 + 5 + 3, true, 4}, {200, 83, false, 10}} {
+		pages.Store(0)
+		got, err := desk.Waiting(t.Context(), "", want.countMax)
+		if err != nil || len(got.Calls) != want.calls || got.More != want.more || pages.Load() > want.pagesMax {
+			t.Errorf("got %d calls in %d pages, more: %v, %v; want %+v", len(got.Calls), pages.Load(), got.More, err, want)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package dev
 import (
 	"time"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -21,15 +20,13 @@ type example struct {
 type step struct {
 	client.Action
 	took   time.Duration
-	fails  string          // reason of the call's failure; "" if it succeeds
-	branch string          // "" is the main line; the first step of a branch creates it
-	as     client.Sender   // scores that it claims in place of the defaults
-	forged bool            // it is changed after it was signed
-	skips  bool            // it leaves out the states on the way to computing
-	model  string          // that it pretends to ask; "" for none
-	claims map[string]any  // further fields of its data, which a governor would add for the rules
-	asks   bool            // it needs a person's approval
-	texts  []detached.Text // of its request
+	fails  string        // reason of the call's failure; "" if it succeeds
+	branch string        // "" is the main line; the first step of a branch creates it
+	as     client.Sender // scores that it claims in place of the defaults
+	forged bool          // it is changed after it was signed
+	skips  bool          // it leaves out the states on the way to computing
+	model  string        // that it pretends to ask; "" for none
+	asks   bool          // it needs a person's approval
 
 	remember string // text of a memory to store
 	merge    string // branch to merge into the main line
@@ -79,6 +76,8 @@ func examples() []example {
 
 	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", effect.Delete,
 		effect.Edits)
+	discard.Tool = discard.Operation
+
 	inProduction := func(operation, command, description string, what effect.Thing) client.Action {
 		a := shell(operation, command, description, "", "")
 		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}

@@ -67,17 +67,18 @@ func (f *Federation) addExampleRules(ctx context.Context, region string) error {
 func supportExample() example {
 	call := func(tool, description string, args map[string]any) step {
 		work := client.Action{Operation: tool, Input: args, Description: description, Effects: []effect.Effect{}}
-		return step{Action: work, took: 200 * time.Millisecond, claims: map[string]any{"tool": tool}}
+		work.Tool = tool
+		return step{Action: work, took: 200 * time.Millisecond}
 	}
 
 	refund := func(description, order string, amount int64) step {
 		planned := call("refund", description, map[string]any{"order": order, "amount": amount})
-		planned.claims["amounts"] = map[string]any{"amount": amount * effect.AmountUnit}
+		planned.Amounts = map[string]int64{"amount": amount * effect.AmountUnit}
 		return planned
 	}
 
 	small := refund("Refund the broken mug", "A-1042", 20)
-	small.claims["cleared"] = []any{effect.NewCondition("region/large-refunds", largeRefund).ID}
+	small.Cleared = []string{effect.NewCondition("region/large-refunds", largeRefund).ID}
 
 	large := refund("Refund the sofa that never arrived", "A-2077", 900)
 	large.asks = true

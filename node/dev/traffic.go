@@ -273,15 +273,6 @@ func (w *worker) move(ctx context.Context, s step, to session.State) error {
 	if err != nil {
 		return err
 	}
-
-	data := map[string]any{}
-	maps.Copy(data, s.claims)
-	for _, field := range p.Data.Fields() {
-		data[field.Name] = field.Value
-	}
-	if p.Data, err = pci.FromGo(data); err != nil {
-		return err
-	}
 	return w.submit(ctx, s, p)
 }
 
@@ -308,7 +299,6 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 		return err
 	}
 
-	proof.Texts = append(proof.Texts, s.texts...)
 	signed := proof.Submission()
 	if s.forged {
 		signed = bytes.Replace(signed, []byte(s.Operation), []byte("forged"), 1)

@@ -27,11 +27,11 @@ type visitor struct {
 }
 
 // Waiting lists the calls of the region.
-func (v *visitor) Waiting(ctx context.Context) ([]approver.Call, error) {
+func (v *visitor) Waiting(ctx context.Context, id string, countMax int) (approver.List, error) {
 	if desk := v.desk.Load(); desk != nil {
-		return desk.Waiting(ctx)
+		return desk.Waiting(ctx, id, countMax)
 	}
-	return nil, nil
+	return approver.List{}, nil
 }
 
 // Decide signs a decision about a call that Waiting has returned.

@@ -49,9 +49,9 @@ func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
 				must(e.runSession(t.Context(), f.clients["a"], agent, func(step, error) error { return nil }))
 			}
 
-			calls, err := (&approver.Desk{Region: f.clients["a"]}).Waiting(t.Context())
+			list, err := (&approver.Desk{Region: f.clients["a"]}).Waiting(t.Context(), "", approver.PageCallsMax)
 			must(err)
-			return calls
+			return list.Calls
 		}
 
 		calls := work()

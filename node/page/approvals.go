@@ -20,7 +20,7 @@ import (
 
 // Approvals lists and decides the calls that wait for a person. [approver.Desk] describes the methods.
 type Approvals interface {
-	Waiting(ctx context.Context) ([]approver.Call, error)
+	Waiting(ctx context.Context, id string, countMax int) (approver.List, error)
 	Decide(ctx context.Context, call *approver.Call, decision approver.Decision, ask approver.Passphrase) error
 }
 
@@ -29,14 +29,14 @@ var (
 	errNotWaiting = errors.New("this call is no longer waiting")
 )
 
-// asksMax limits the cards of a page. Later calls appear as the first ones are decided.
-const asksMax = 50
+// asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
+const asksMax = 2 * approver.PageCallsMax
 
 type approvalsPage struct {
 	Lead, Text   string
 	Fault        string // of the list, or of a decision whose form is no longer shown
 	Asks         []ask
-	More         int // calls beyond asksMax
+	More         bool // some calls are not shown
 	Approved     []ask
 	Decides      bool // the page has buttons
 	NoPassphrase bool
@@ -76,12 +76,12 @@ type touch struct{ Text, Note, Class string }
 
 const approvedFor = time.Hour // unless the approval is for one attempt
 
-func (h *Handler) listWaiting(q *request) ([]approver.Call, error) {
+func (h *Handler) listWaiting(q *request, id string) (approver.List, error) {
 	if h.cfg.Approvals != nil {
-		return h.cfg.Approvals.Waiting(q.Context())
+		return h.cfg.Approvals.Waiting(q.Context(), id, approver.PageCallsMax)
 	}
 	onlyReads := approver.Desk{Region: h.cfg.Region.WithToken(q.token)}
-	return onlyReads.Waiting(q.Context())
+	return onlyReads.Waiting(q.Context(), id, approver.PageCallsMax)
 }
 
 func begunIn(r *http.Request) begunDecision {
@@ -113,14 +113,27 @@ func (b *begunDecision) find(calls []approver.Call) (*approver.Call, error) {
 
 func (h *Handler) approvals(q *request) (*content, error) {
 	begun := begunIn(q.Request)
+	return h.approvalsContent(q, &begun)
+}
+
+// chosenCall asks for the call of a decision by its id, because a flood may keep it out of the list.
+func (h *Handler) chosenCall(q *request, begun *begunDecision) (*approver.Call, error) {
+	if begun.id == "" {
+		return nil, errNotWaiting
+	}
+	list, listErr := h.listWaiting(q, begun.id)
 
 	// An address without a digest comes from elsewhere, so the person has seen nothing yet that could have changed.
-	calls, _ := q.waiting() // approvalsContent shows the error
-	if call, err := approver.Find(calls, begun.id); err == nil && begun.digest == "" {
-		begun.id = call.ID
-		begun.digest = call.Digest()
+	isFirstLook := begun.digest == "" && q.Method != http.MethodPost
+	if call, err := approver.Find(list.Calls, begun.id); err == nil && isFirstLook {
+		return call, nil
 	}
-	return h.approvalsContent(q, &begun)
+
+	call, err := begun.find(list.Calls)
+	if err != nil {
+		return nil, cmp.Or(listErr, err)
+	}
+	return call, nil
 }
 
 func asSentence(err error) string { return format.Capital(strings.TrimSuffix(err.Error(), ".")) + "." }
@@ -128,8 +141,8 @@ func asSentence(err error) string { return format.Capital(strings.TrimSuffix(err
 // approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
 // for that of its neighbor.
 func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, error) {
-	calls, err := q.waiting()
-	if err != nil && len(calls) == 0 {
+	list, err := q.waiting()
+	if err != nil && len(list.Calls) == 0 {
 		return nil, err
 	}
 
@@ -140,12 +153,13 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 		page.Fault = "The region does not answer, so these are only the calls of this machine. " + h.cfg.Unreachable
 	}
 
-	chosen, err := begun.find(calls)
+	chosen, err := h.chosenCall(q, begun)
 	if err != nil {
 		if begun.id != "" && page.Fault == "" {
 			page.Fault = asSentence(err)
 		}
-		page.list(q, calls)
+		page.More = list.More
+		page.list(q, list.Calls)
 		return shown, nil
 	}
 
@@ -168,13 +182,13 @@ func (p *approvalsPage) list(q *request, calls []approver.Call) {
 		case len(p.Asks) < asksMax:
 			p.Asks = append(p.Asks, newAsk(q, call))
 		default:
-			p.More++
+			p.More = true
 		}
 	}
 }
 
-func (p *approvalsPage) introduce(waiting int) {
-	switch waiting {
+func (p *approvalsPage) introduce(waiting badge) {
+	switch waiting.Count {
 	case 0:
 		p.Lead = "Nothing waits for a person."
 		return
@@ -182,7 +196,10 @@ func (p *approvalsPage) introduce(waiting int) {
 		p.Lead = "One call waits for a person."
 		p.Text = "It has not run. The agent may repeat the call after it is approved."
 	default:
-		p.Lead = format.Number(int64(waiting)) + " calls wait for a person."
+		p.Lead = format.Number(int64(waiting.Count)) + " calls wait for a person."
+		if waiting.More {
+			p.Lead = "At least " + p.Lead
+		}
 		p.Text = "They have not run. An agent may repeat its call after it is approved."
 	}
 
@@ -302,8 +319,8 @@ var errTries = errors.New(
 	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
 
 func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
-	calls, listErr := h.cfg.Approvals.Waiting(r.Context())
-	call, err := begun.find(calls)
+	list, listErr := h.cfg.Approvals.Waiting(r.Context(), begun.id, approver.PageCallsMax)
+	call, err := begun.find(list.Calls)
 	if err != nil {
 		return cmp.Or(listErr, err)
 	}
@@ -328,44 +345,47 @@ func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 	return err
 }
 
-func (q *request) waitingCount() (count int) {
-	calls, _ := q.waiting() // the approvals page shows the error
-	for i := range calls {
-		if !calls[i].Approved() {
-			count++
+func (q *request) waitingCount() badge {
+	list, _ := q.waiting() // the approvals page shows the error
+	waiting := badge{More: list.More, at: time.Now()}
+	for i := range list.Calls {
+		if !list.Calls[i].Approved() {
+			waiting.Count++
 		}
 	}
-	return count
+	return waiting
 }
 
 // badge is the number of calls that waited at some time.
 type badge struct {
-	count int
+	Count int
+	More  bool // not all calls were counted
 	at    time.Time
 }
 
 const badgeValid = 5 * time.Second
 
-// badgeCount returns the number in the badge of a page. An inbox comes with all its texts, which is too much to read
-// for every page.
-func (h *Handler) badgeCount(q *request, page string) int {
+// badgeOf returns the badge of a page. An inbox comes with its texts, which is too much to read for every page.
+func (h *Handler) badgeOf(q *request, page string) badge {
 	listsCalls := page == "approvals"
 
 	// A node has many users with different rights, so it asks its index for each.
 	if h.cfg.Approvals == nil && !listsCalls {
 		list, err := q.calls.List(q.Context(), client.ActivityQuery{Decision: client.CallWaiting, Limit: rowsMax})
 		if err != nil {
-			return 0 // the user may not be allowed to see them
+			return badge{} // the user may not be allowed to see them
 		}
 
 		// A step that was refused without a request waits in nobody's inbox.
-		return len(slices.DeleteFunc(list.Calls, func(call client.Call) bool { return call.Request == "" }))
+		isFull := len(list.Calls) == rowsMax
+		asking := slices.DeleteFunc(list.Calls, func(call client.Call) bool { return call.Request == "" })
+		return badge{Count: len(asking), More: isFull}
 	}
 
 	last := h.badge.Load()
 	if listsCalls || last == nil || time.Since(last.at) > badgeValid {
-		last = &badge{count: q.waitingCount(), at: time.Now()}
+		last = new(q.waitingCount())
 		h.badge.Store(last)
 	}
-	return last.count
+	return *last
 }

@@ -246,7 +246,7 @@ type request struct {
 	now      time.Time   // in the user's time zone
 	state    *regionView // of the region
 
-	waiting func() ([]approver.Call, error) // asks once, so that the badge and the list agree
+	waiting func() (approver.List, error) // asks once, so that the badge and the list agree
 }
 
 // frame is the data of the shared templates around the content.
@@ -256,7 +256,7 @@ type frame struct {
 	Menu                        []menuItem
 	Section                     menuItem // the current one
 	Offset                      int      // of the time zone, in minutes
-	Waiting                     int
+	Waiting                     badge
 	SignedIn                    bool
 	Problems                    []Problem
 	Behind                      *client.IndexLag // nil unless the page shows an old answer of the index
@@ -277,7 +277,7 @@ func (h *Handler) newRequest(r *http.Request) *request {
 		now:      time.Now().In(zoneOf(r)),
 		state:    h.region.get(r.Context()),
 	}
-	req.waiting = sync.OnceValues(func() ([]approver.Call, error) { return h.listWaiting(req) })
+	req.waiting = sync.OnceValues(func() (approver.List, error) { return h.listWaiting(req, "") })
 	if req.calls != nil {
 		return req
 	}
@@ -348,7 +348,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 		_, offset := q.now.Zone()
 		f.Offset = offset / 60
 		f.Problems = h.problems(q)
-		f.Waiting = h.badgeCount(q, shown.page)
+		f.Waiting = h.badgeOf(q, shown.page)
 		if q.state.err == nil {
 			f.Place = q.state.Region
 			f.Regions = h.otherRegions(q)

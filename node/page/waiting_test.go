@@ -72,10 +72,11 @@ func newApprovals(now time.Time) *fakeApprovals {
 }
 
 // Waiting implements [page.Approvals].
-func (a *fakeApprovals) Waiting(context.Context) ([]approver.Call, error) {
+func (a *fakeApprovals) Waiting(_ context.Context, id string, countMax int) (approver.List, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Clone(a.calls), nil
+	calls := slices.DeleteFunc(slices.Clone(a.calls), func(c approver.Call) bool { return id != "" && c.ID != id })
+	return approver.List{Calls: calls[:min(len(calls), countMax)], More: len(calls) > countMax}, nil
 }
 
 // Decide implements [page.Approvals].
@@ -126,8 +127,11 @@ func TestAFloodOfCallsFillsOnePage(t *testing.T) {
 
 	s := newSite(t, func(c *page.Config) { c.Approvals = flood })
 	text := s.get("/approvals", http.StatusOK)
-	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "60 approvals wait") {
-		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that counts all", cards)
+	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "50+ approvals wait") {
+		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that says that there are more", cards)
+	}
+	if !strings.Contains(text, "There are more calls") {
+		t.Error("the page does not say that it leaves calls out")
 	}
 	if !strings.Contains(s.get("/approvals/call59", http.StatusOK), `id="call59"`) {
 		t.Error("the newest call is not shown at its own address")

@@ -36,7 +36,7 @@ const (
 
 // These names stand for the tool in the records of a model call and of an audit.
 const (
-	ToolModel = "model"
+	ToolModel = effect.ModelTool
 	ToolAudit = "audit"
 )
 

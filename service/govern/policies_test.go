@@ -148,6 +148,8 @@ func TestPolicies(t *testing.T) {
 
 	for _, policy := range policies {
 		t.Run(policy.Name, func(t *testing.T) {
+			t.Parallel() // each mostly waits for its own region
+
 			run := startPolicy(t, policy.Policy, policy.Calls[0].Teams)
 			day := time.Now().UTC().Day()
 			for i, call := range policy.Calls {

@@ -76,7 +76,7 @@ func ApproveStanding(
 type machine struct{ home *govern.Governor }
 
 // Complete implements [approver.Machine].
-func (m machine) Complete(ctx context.Context, calls []approver.Call, digits string) []approver.Call {
+func (m machine) Complete(ctx context.Context, calls []approver.Call, digits string, addMax int) []approver.Call {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 
@@ -95,7 +95,14 @@ func (m machine) Complete(ctx context.Context, calls []approver.Call, digits str
 		isSame := func(call approver.Call) bool { return call.Call == kept.Call && call.AgentID == kept.AgentID }
 		if i := slices.IndexFunc(calls, isSame); i >= 0 {
 			calls[i] = m.localCall(&calls[i].Request, kept)
-		} else if request := m.unlistedRequest(ctx, kept); request.State != "" {
+			continue
+		}
+		if addMax == 0 {
+			continue
+		}
+
+		if request := m.unlistedRequest(ctx, kept); request.State != "" {
+			addMax--
 			call := m.localCall(&request, kept)
 			call.NotYours = len(request.By) > 0
 			calls = append(calls, call)

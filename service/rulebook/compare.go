@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
@@ -72,6 +73,7 @@ type hit struct {
 	rule    string
 	terms   [sha256.Size]byte
 	verdict effect.Verdict
+	by      string
 	unknown string // "" if it certainly applies
 	used    usage
 }
@@ -101,6 +103,9 @@ func changeOf(was, now []hit) *Change {
 			return &Change{Rule: open.rule, Unknown: open.unknown}
 		}
 	}
+	if from.verdict == effect.Ask && to.verdict == effect.Ask {
+		return changeOfSigners(was, now)
+	}
 	if from.verdict == to.verdict {
 		return nil
 	}
@@ -119,6 +124,45 @@ func changeOf(was, now []hit) *Change {
 	default:
 		return &Change{Rule: cause, From: from.verdict, To: to.verdict}
 	}
+}
+
+// changeOfSigners compares who must approve a call about which both policies ask.
+func changeOfSigners(was, now []hit) *Change {
+	from := signers(was)
+	to := signers(now)
+
+	var change *Change
+	for _, one := range slices.Concat(now, was) {
+		sameRule := slices.Contains(was, one) && slices.Contains(now, one)
+		sameSigner := slices.Contains(from, one.by) && slices.Contains(to, one.by)
+		switch {
+		case one.by == "" || sameRule || sameSigner:
+		case one.unknown != "":
+			return &Change{Rule: one.rule, Unknown: one.unknown}
+		case change == nil:
+			change = &Change{
+				Rule: one.rule, From: effect.Ask, To: effect.Ask,
+				FromBy: strings.Join(from, ","), ToBy: strings.Join(to, ","),
+			}
+		}
+	}
+
+	// A rule that may deny the call under both policies can hide the change.
+	if _, atMost := bounds(now); change != nil && atMost.verdict == effect.Deny {
+		return &Change{Rule: change.Rule, Unknown: atMost.unknown}
+	}
+	return change
+}
+
+// signers returns whose signatures the hits certainly demand, sorted.
+func signers(hits []hit) (by []string) {
+	for _, one := range hits {
+		if one.by != "" && one.unknown == "" {
+			by = append(by, one.by)
+		}
+	}
+	slices.Sort(by)
+	return slices.Compact(by)
 }
 
 func ownQuestion(hits, others []hit, certain effect.Verdict) hit {
@@ -219,7 +263,8 @@ func (s *side) judge(call recorded) (hits []hit) {
 			continue
 		}
 
-		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, unknown: rule.question(call, redeclared)}
+		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By}
+		one.unknown = rule.question(call, redeclared)
 		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
 			hits = append(hits, one)
 		}

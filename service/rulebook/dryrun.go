@@ -42,6 +42,8 @@ type Change struct {
 	Tool    string         `json:"tool"`
 	From    effect.Verdict `json:"from,omitempty"`
 	To      effect.Verdict `json:"to,omitempty"`
+	FromBy  string         `json:"from_by,omitempty"` // if both ask: who must sign; "" is any approver
+	ToBy    string         `json:"to_by,omitempty"`
 	Unknown string         `json:"unknown,omitempty"` // in place of From and To: what the ledger does not tell
 	Calls   int            `json:"calls"`
 	Example string         `json:"example"` // id of the last such call, for `bizra log`

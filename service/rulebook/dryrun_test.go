@@ -59,6 +59,7 @@ func TestDryRun(t *testing.T) {
 		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Decision: decision}
 	}
 	const upTo10 = "{tool: t}, above: {sum: n, limit: 10, per: day}"
+	const asks = "ask: {tool: t}"
 	labeled := rule("deny: {does: write, label: l}")
 
 	for _, c := range []struct {
@@ -72,6 +73,14 @@ func TestDryRun(t *testing.T) {
 			"2 a r allow>deny; 1 gone r >agent",
 		},
 		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},
+		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), ledger{{}}, "1 a r owner>team:x"},
+		{"no signer", rule(asks + ", by: owner"), rule(asks), ledger{{}}, "1 a r owner>ask"},
+		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), ledger{{}}, ""},
+		{
+			"a signer under a condition", rule(asks), rule(asks + "}, {name: s, when: args.n > 1, by: owner, " + asks),
+			ledger{{}},
+			"1 a s >condition",
+		},
 		{"a new condition", "", rule(large), ledger{{}, {Tool: "u"}}, "1 a r >condition"},
 		{"an unchanged condition", rule(large), rule(large + ", message: No."), ledger{{}, small}, ""},
 		{"a changed condition", rule(large), rule(large + "0"), ledger{small, {Rule: "r"}}, "2 a r >condition"},
@@ -107,7 +116,8 @@ func TestDryRun(t *testing.T) {
 	} {
 		var rows []string
 		for _, row := range dryRun(t, c.was, c.next, c.calls).Changes {
-			rows = append(rows, fmt.Sprintf("%d %s %s %s>%s%s", row.Calls, row.Agent, row.Rule, row.From, row.To, row.Unknown))
+			rows = append(rows, fmt.Sprintf("%d %s %s %s>%s%s", row.Calls, row.Agent, row.Rule,
+				cmp.Or(row.FromBy, string(row.From)), cmp.Or(row.ToBy, string(row.To)), row.Unknown))
 		}
 		if got := strings.Join(rows, "; "); got != c.want {
 			t.Errorf("%s: got the changes %q, want %q", c.name, got, c.want)

@@ -115,7 +115,7 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "sdk/go/bundle",
-		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/federation fsm/outcome internal/format pci",
+		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/effect fsm/federation fsm/outcome internal/format pci",
 		never:    network,
 		why:      "a bundle is checked offline, with only the federation document",
 	},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -19,6 +20,15 @@ import (
 
 // OnceWithin is the time that an agent has to use an approval for one call.
 const OnceWithin = time.Hour
+
+// Limits of the calls in one state that a desk reads from its region.
+const (
+	PageCallsMax = 50  // for a person to read in full
+	ListCallsMax = 500 // for a table, or under one id
+)
+
+// addedInFloodMax limits the calls that a machine adds to an incomplete list, because each costs a request.
+const addedInFloodMax = 10
 
 // Passphrase asks a person for the passphrase of a key.
 type Passphrase = func() ([]byte, error)
@@ -42,9 +52,9 @@ type Desk struct {
 
 // Machine has the private side of the calls that agents make on the person's own machine.
 type Machine interface {
-	// Complete gives the listed calls of this machine their arguments. It adds its other calls, if their ids begin with
-	// the digits.
-	Complete(ctx context.Context, listed []Call, digits string) []Call
+	// Complete gives the listed calls of this machine their arguments. It adds at most addMax of its other calls, if
+	// their ids begin with the digits.
+	Complete(ctx context.Context, listed []Call, digits string, addMax int) []Call
 	// Decided notes in the machine's log that the region has accepted a decision about a local call.
 	Decided(call *Call, signer string, approved bool)
 	// Withdraw ends the request and the approval of a local call, with its agent's key.
@@ -53,22 +63,40 @@ type Machine interface {
 	ApproveAlways(ctx context.Context, call *Call, signer *Signer) error
 }
 
-// Waiting returns the waiting calls and the approved ones that have not run yet, oldest first. If the region does not
-// answer, it returns those of this machine together with the error.
-func (d *Desk) Waiting(ctx context.Context) ([]Call, error) {
-	calls, err := d.list(ctx, "", d.All)
-	return slices.DeleteFunc(calls, func(call Call) bool { return !call.isOpen() }), err
+// List has calls, oldest first.
+type List struct {
+	Calls []Call
+	More  bool // the region has others, which may be older; see [client.Client.InboxPart]
+}
+
+// Waiting returns the waiting calls and the approved ones that have not run yet: all, or those that an id may name.
+// countMax bounds each list that it reads from the region. If the region does not answer, Waiting returns the calls of
+// this machine together with the error.
+func (d *Desk) Waiting(ctx context.Context, id string, countMax int) (List, error) {
+	digits, valid := digitsOf(id)
+	if id != "" && !valid {
+		return List{}, nil
+	}
+
+	list, err := d.list(ctx, digits, d.All, countMax)
+	list.Calls = slices.DeleteFunc(list.Calls, func(call Call) bool { return !call.isOpen() })
+	return list, err
+}
+
+func digitsOf(id string) (digits string, valid bool) {
+	digits, _, _ = strings.Cut(id, "-")
+	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
 // Find is [Find] among the calls that the person may read, also those that have been rejected or need another key.
 func (d *Desk) Find(ctx context.Context, id string) (*Call, error) {
-	digits, _, _ := strings.Cut(id, "-")
-	if len(digits) < wire.ShortIDDigits || strings.Trim(digits, "0123456789abcdef") != "" {
+	digits, valid := digitsOf(id)
+	if !valid {
 		return Find(nil, id)
 	}
 
-	calls, listErr := d.list(ctx, digits, d.Machine == nil)
-	call, err := Find(calls, id)
+	list, listErr := d.list(ctx, digits, d.Machine == nil, ListCallsMax)
+	call, err := Find(list.Calls, id)
 	if err != nil {
 		return nil, cmp.Or(listErr, err)
 	}
@@ -76,48 +104,93 @@ func (d *Desk) Find(ctx context.Context, id string) (*Call, error) {
 }
 
 // list returns the calls whose ids begin with some digits. With all, it includes those for other keys.
-func (d *Desk) list(ctx context.Context, digits string, all bool) ([]Call, error) {
-	requests, err := d.requests(ctx, d.Public, digits)
-	own := make(map[int64]bool, len(requests))
-	for i := range requests {
-		own[requests[i].Entry] = true
-	}
-	if err == nil && all && d.Public != nil {
-		requests, err = d.requests(ctx, nil, digits)
+func (d *Desk) list(ctx context.Context, digits string, all bool, countMax int) (List, error) {
+	list, err := d.read(ctx, client.Inbox{Approver: d.Public, Call: digits}, countMax)
+
+	// Only a complete list of the person's calls tells which ones are for others.
+	hasAllOwn := err == nil && !list.More
+	if hasAllOwn && all && d.Public != nil {
+		var others List
+		others, err = d.read(ctx, client.Inbox{Call: digits}, countMax)
+		list.addOthers(others)
 	}
 
-	calls := make([]Call, len(requests))
-	for i := range requests {
-		d.restoreText(&requests[i])
-		calls[i] = Read(&requests[i])
-		calls[i].NotYours = !own[requests[i].Entry]
-	}
-	if d.Machine == nil {
-		return calls, err
+	if d.Machine != nil {
+		list.complete(ctx, d.Machine, digits)
+
+		// A laptop without an accepted key may list nothing, but still has its own calls.
+		if lacksRole(err) {
+			err = nil
+		}
 	}
 
-	// A laptop without an accepted key may list nothing, but still has its own calls.
-	if lacksRole(err) {
-		err = nil
-	}
-	calls = d.Machine.Complete(ctx, calls, digits)
-	slices.SortStableFunc(calls, func(a, b Call) int { return cmp.Compare(a.Asked, b.Asked) })
-	return calls, err
+	slices.SortStableFunc(list.Calls, func(a, b Call) int { return cmp.Compare(a.Asked, b.Asked) })
+	return list, err
 }
 
-// requests reads an inbox. Without digits it leaves out the denials of the last day, which may be many.
-func (d *Desk) requests(ctx context.Context, key *[32]byte, digits string) ([]wire.Request, error) {
-	if digits != "" {
-		return d.Region.Inbox(ctx, client.Inbox{Approver: key, Call: digits})
+func (l *List) addOthers(all List) {
+	l.More = all.More
+	for _, call := range all.Calls {
+		if !slices.ContainsFunc(l.Calls, func(own Call) bool { return own.Entry == call.Entry }) {
+			call.NotYours = true
+			l.Calls = append(l.Calls, call)
+		}
+	}
+}
+
+func (l *List) complete(ctx context.Context, machine Machine, digits string) {
+	if !l.More {
+		l.Calls = machine.Complete(ctx, l.Calls, digits, math.MaxInt)
+		return
 	}
 
-	// In this order, a call that is approved in between is not listed twice.
-	approved, err := d.Region.Inbox(ctx, client.Inbox{Approver: key, State: outcome.RequestApproved})
-	if err != nil {
-		return nil, err
+	// A call that is missing from an incomplete list may still be the person's.
+	listed := len(l.Calls)
+	l.Calls = machine.Complete(ctx, l.Calls, digits, addedInFloodMax)
+	for i := listed; i < len(l.Calls); i++ {
+		l.Calls[i].NotYours = false
 	}
-	waiting, err := d.Region.Inbox(ctx, client.Inbox{Approver: key, State: outcome.RequestWaiting})
-	return append(waiting, approved...), err
+}
+
+// read reads an inbox. Without a call's id it leaves out the denials of the last day, which may be many.
+func (d *Desk) read(ctx context.Context, wanted client.Inbox, countMax int) (list List, _ error) {
+	// In this order, a call that is approved in between is not listed twice.
+	states := []outcome.RequestState{outcome.RequestApproved, outcome.RequestWaiting}
+	if wanted.Call != "" {
+		states = []outcome.RequestState{""}
+	}
+
+	for _, state := range states {
+		wanted.State = state
+		requests, more, err := d.Region.InboxPart(ctx, wanted, countMax)
+		if err != nil {
+			return List{}, err
+		}
+
+		list.More = list.More || more
+		for i := range requests {
+			d.restoreText(&requests[i])
+			list.Calls = append(list.Calls, Read(&requests[i]))
+		}
+	}
+	return list, nil
+}
+
+// reveal reads the texts of a call, and those of the page's other calls, which then need no passphrase.
+func (d *Desk) reveal(ctx context.Context, call *Call, signer *Signer) error {
+	var revealed []wire.Request
+	for _, wanted := range []client.Inbox{{Call: call.Call}, {State: outcome.RequestWaiting}} {
+		wanted.Approver = d.Public
+		wanted.Key = signer.sender.Key
+		requests, _, err := signer.region.InboxPart(ctx, wanted, PageCallsMax)
+		if err != nil {
+			return err
+		}
+		revealed = append(revealed, requests...)
+	}
+
+	d.revealed.Store(&revealed)
+	return nil
 }
 
 func lacksRole(err error) bool {
@@ -229,9 +302,7 @@ func (d *Desk) Decide(ctx context.Context, call *Call, decision Decision, ask Pa
 	defer cancel()
 
 	if decision.Step == Reveal {
-		requests, err := signer.region.Inbox(ctx, client.Inbox{Approver: d.Public, Key: signer.sender.Key})
-		d.revealed.Store(&requests)
-		return err
+		return d.reveal(ctx, call, signer)
 	}
 
 	err = d.submit(ctx, call, decision, signer)
@@ -263,13 +334,16 @@ func (d *Desk) submit(ctx context.Context, call *Call, decision Decision, signer
 type Desks []*Desk
 
 // Waiting joins the lists of all desks. After an error, it still returns the calls that are known.
-func (all Desks) Waiting(ctx context.Context) (joined []Call, failed error) {
-	joined = []Call{}
+func (all Desks) Waiting(ctx context.Context) (_ List, failed error) {
+	joined := []Call{}
+	more := false
 	places := map[string]int{}
 	for _, desk := range all {
-		calls, err := desk.Waiting(ctx)
+		list, err := desk.Waiting(ctx, "", ListCallsMax)
 		failed = errors.Join(failed, err)
+		more = more || list.More
 
+		calls := list.Calls
 		for i := range calls {
 			place, known := places[calls[i].Ref()]
 			if !known {
@@ -280,7 +354,7 @@ func (all Desks) Waiting(ctx context.Context) (joined []Call, failed error) {
 			}
 		}
 	}
-	return joined, failed
+	return List{Calls: joined, More: more}, failed
 }
 
 // Find is [Desk.Find] at the first desk that can approve the call, or else at the first that has it.

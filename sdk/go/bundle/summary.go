@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -117,9 +119,17 @@ func request(proof *pci.Envelope, texts []detached.Text) string {
 
 // step says what a transition does, with its input and description if the bundle has them.
 func step(data pci.Value, texts []detached.Text) string {
-	says := data.At("operation").String()
-	if says == "" {
-		says = "a step"
+	tool := data.At("tool").String()
+	says := cmp.Or(data.At("operation").String(), tool, "a step")
+	if tool != "" && tool != says {
+		says += ", tool " + tool
+	}
+
+	beforeInput := ""
+	for _, amount := range data.At("amounts").Fields() {
+		millionths, _ := amount.Value.Int64() // the region records no other form
+		says += fmt.Sprintf(", %s %s", amount.Name, effect.FormatAmount(millionths))
+		beforeInput = ", with"
 	}
 
 	input, inputWithheld := textOf(data.At("input"), texts)
@@ -127,7 +137,7 @@ func step(data pci.Value, texts []detached.Text) string {
 	case keyedDigest.MatchString(input):
 		says += ", whose input stayed on the agent's machine"
 	case input != "":
-		says += fmt.Sprintf(" %q", format.Clip(commandOf(input), textBytesMax))
+		says += fmt.Sprintf("%s %q", beforeInput, format.Clip(commandOf(input), textBytesMax))
 	}
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)

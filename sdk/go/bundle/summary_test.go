@@ -46,6 +46,18 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 	}
 }
 
+func TestAStepIsToldWithItsToolAndAmounts(t *testing.T) {
+	for fields, want := range map[string]string{
+		`"operation":"refund","tool":"refund","amounts":{"amount":900000000}`:     "refund, amount 900",
+		`"operation":"look","tool":"refund","amounts":{"fee":500000},"input":"x"`: `look, tool refund, fee 0.5, with "x"`,
+	} {
+		data, err := pci.Parse([]byte(`{"session":"s","to":"computing",`+fields+"}"), pci.Limits{})
+		if got := step(data, nil); err != nil || got != want+" (session s, to computing)" {
+			t.Errorf("%s is told as %s (%v), want %s", fields, got, err, want)
+		}
+	}
+}
+
 func FuzzCommandOf(f *testing.F) {
 	f.Add(`{"command":"ls"}`)
 	f.Fuzz(func(t *testing.T, input string) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
@@ -27,7 +28,13 @@ type Action struct {
 	Tokens   int64  // to charge to the budget
 	Resource string // compute resource that the action needs a license for, such as gpu
 	Units    int64  // of that resource
-	Approval string // [Grant.Call] of a person's approval, if a rule requires one
+	Approval string // [Grant.Call] of a person's approval, if a rule requires one; see [Client.WithApproval]
+
+	Tool    string           // the name by which rules select the action; default: Operation
+	Amounts map[string]int64 // the arguments that limits add up, in millionths; see [effect.AmountUnit]
+	Cleared []string         // [effect.Condition.ID] of the conditions that the agent found false; all others apply
+
+	request *detached.Text // what approvers read, if the action only asks
 }
 
 // Transition returns the payload that takes a session to a state with this action. The state of a running action is
@@ -39,7 +46,21 @@ func (a Action) Transition(id string, to session.State, via ...session.State) (*
 		names = append(names, state.String())
 		data["via"] = names
 	}
-	return transition(id, to, data)
+	if a.request == nil {
+		return transition(id, to, data)
+	}
+
+	digest, err := a.request.Digest()
+	if err != nil {
+		return nil, fmt.Errorf("write the call for its approvers: %w", err)
+	}
+	data["request"] = digest.Fields()
+
+	payload, err := transition(id, to, data)
+	if err == nil {
+		payload.request = a.request
+	}
+	return payload, err
 }
 
 func (a Action) data() map[string]any {
@@ -49,6 +70,15 @@ func (a Action) data() map[string]any {
 	}
 	if a.Effects != nil {
 		data["effects"] = membersOf(effect.Normalize(a.Effects))
+	}
+	if a.Tool != "" {
+		data["tool"] = a.Tool
+	}
+	if len(a.Amounts) > 0 {
+		data["amounts"] = a.Amounts
+	}
+	if len(a.Cleared) > 0 {
+		data["cleared"] = a.Cleared
 	}
 	if a.Task != "" {
 		data["task"] = a.Task

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
@@ -69,6 +70,8 @@ type Payload struct {
 	Data       pci.Value
 	PolicyHash *string // nil: left out
 	StateHash  *string // nil: left out
+
+	request *detached.Text // the text of data.request, if an [Action] has made it
 }
 
 // ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
@@ -126,6 +129,9 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	payload, texts, err := payload.detach(sender.Texts)
 	if err != nil {
 		return nil, err
+	}
+	if payload.request != nil {
+		texts = append(texts, *payload.request)
 	}
 	if sender.AgentID == "" && action.NeedsOperator(payload.Action) {
 		sender.AgentID = Operator(sender.Key).AgentID

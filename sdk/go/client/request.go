@@ -3,20 +3,78 @@ package client
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// inboxPagesMax ends the answers of a node that names further pages for ever.
-const inboxPagesMax = 1024
+const (
+	inboxPageSize = 10
+	inboxPagesMax = 1024 // ends the answers of a node that names further pages for ever
+	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
+)
+
+// WithApproval prepares an action that a person must approve. It adds no entry: submit the result, as with
+// [Recorder.Do]. If the call is approved, the result uses that approval. Otherwise the region refuses it, and shows
+// its Input to the approvers, unmasked. Call WithApproval again, with the same action and key, to learn their answer.
+//
+// The request has only its Call if the region has none yet.
+func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, *wire.Request, error) {
+	a.Approval = ""
+	text, err := a.requestText(s)
+	if err != nil {
+		return a, nil, fmt.Errorf("ask for an approval of %q: %w", a.Operation, err)
+	}
+	if s.AgentID == "" {
+		s.AgentID, _ = c.AgentOf(ctx, s.Key) // an unknown agent has no request
+	}
+
+	a.request = text
+	call := fmt.Sprintf("%x", text.Sum())
+	request, err := c.Request(ctx, s.ID(), call, s.Key)
+	if errors.Is(err, ErrNotFound) {
+		return a, &wire.Request{Call: call}, nil
+	}
+
+	if err == nil && request.State == outcome.RequestApproved {
+		a.request = nil
+		a.Approval = call
+	}
+	return a, request, err
+}
+
+// requestText returns what approvers read. Its digest is the call's id.
+func (a Action) requestText(s Sender) (*detached.Text, error) {
+	if s.Key == nil {
+		return nil, errors.New("no key was given")
+	}
+	if s.Texts == TextsNone {
+		return nil, errors.New("approvers must read its input: send texts beside the ledger")
+	}
+
+	whole, wholeErr := json.Marshal(a.data())
+	shown, shownErr := json.Marshal(map[string]any{"tool": cmp.Or(a.Tool, a.Operation), "args": a.Input})
+	if err := cmp.Or(wholeErr, shownErr); err != nil {
+		return nil, err
+	}
+
+	// Ed25519 signs the same message in the same way. So a later process finds the same id without storing anything,
+	// and nobody else can test a guess of the input against that id.
+	signature, err := s.Key.Sign(fmt.Appendf(nil, "bizra salt of a request\n%x", sha256.Sum256(whole)))
+	return &detached.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
+}
 
 // Request returns the state of a call that an agent or one of its replicas has asked about. It adds no entry. key is
 // that of a replica or of an approver of the call. With nil, the client's login, token and [Config.Keys] are tried.
@@ -49,35 +107,79 @@ type Inbox struct {
 	Call  string               // the beginning of a call's id
 }
 
-// Inbox lists requests, oldest first. It fails if a text does not match the id of its call.
+// Inbox is [Client.InboxPart] for a caller that needs all selected requests. It fails if there are over 10,240.
 func (c *Client) Inbox(ctx context.Context, wanted Inbox) ([]wire.Request, error) {
+	all, more, err := c.InboxPart(ctx, wanted, inboxPagesMax*inboxPageSize)
+	if more {
+		return nil, errors.New("too many calls ask for approval to list them all: name a call or an approver")
+	}
+	return all, err
+}
+
+// InboxPart lists at most countMax requests, sorted by age. One agent with its replicas gets at most a fifth of the
+// places, so its flood hides no other agent. more is true if some are left out, and these may be older. It fails if a
+// text does not match the id of its call.
+func (c *Client) InboxPart(ctx context.Context, wanted Inbox, countMax int) (_ []wire.Request, more bool, _ error) {
 	const what = "list the calls that ask for approval"
 	query := wanted.query()
+	part := inboxPart{countMax: countMax, seen: map[[2]string]int{}}
 
-	var all []wire.Request
-	for range inboxPagesMax {
+	ended := false
+	for pages := 0; pages < inboxPagesMax && !ended && !part.overflows(); pages++ {
 		page, err := getAs[wire.Requests](ctx, c, what, "/v1/approvals", query, wanted.Key)
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
-		for i := range page.Requests {
-			if err := page.Requests[i].Verify(); err != nil {
-				return nil, err
-			}
+		endsInFlood, err := part.add(page.Requests)
+		if err != nil {
+			return nil, false, err
 		}
 
-		all = append(all, page.Requests...)
-		if page.Next == "" {
-			slices.SortFunc(all, func(a, b wire.Request) int { return cmp.Compare(a.Entry, b.Entry) })
-			return all, nil
-		}
+		ended = page.Next == ""
 		query.Set("after", page.Next)
+		query.Del("skip")
+
+		// Only a full page is certain to end at the agent of its last request.
+		if endsInFlood && len(page.Requests) == inboxPageSize {
+			query.Set("skip", "agent")
+		}
 	}
-	return nil, fmt.Errorf("%s: there are more than %d pages: name a call or an approver", what, inboxPagesMax)
+
+	slices.SortFunc(part.requests, func(a, b wire.Request) int { return cmp.Compare(a.Entry, b.Entry) })
+	return part.requests, part.leftOut || !ended, nil
+}
+
+// inboxPart collects the requests of [Client.InboxPart].
+type inboxPart struct {
+	countMax int
+	requests []wire.Request
+	seen     map[[2]string]int // by owner and name
+	leftOut  bool
+}
+
+func (p *inboxPart) overflows() bool { return p.leftOut && len(p.requests) >= p.countMax }
+
+// add takes the requests that fit, and reports whether the agent of the last one has more than its share.
+func (p *inboxPart) add(page []wire.Request) (floods bool, _ error) {
+	for i := range page {
+		if err := page[i].Verify(); err != nil {
+			return false, err
+		}
+
+		agent := [2]string{page[i].Owner, page[i].Name}
+		p.seen[agent]++
+		floods = p.seen[agent] > max(p.countMax/inboxShares, 1)
+		if floods || len(p.requests) >= p.countMax {
+			p.leftOut = true
+		} else {
+			p.requests = append(p.requests, page[i])
+		}
+	}
+	return floods, nil
 }
 
 func (in *Inbox) query() url.Values {
-	query := url.Values{}
+	query := url.Values{"limit": {strconv.Itoa(inboxPageSize)}}
 	if in.Approver != nil {
 		query.Set("approver", hex.EncodeToString(in.Approver[:]))
 	}
