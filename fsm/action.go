@@ -109,7 +109,7 @@ type handler struct {
 }
 
 // handlerOf is the table of handlers. It returns the zero handler for an unknown action.
-func handlerOf(name string) handler {
+func handlerOf(name string) handler { //nolint:funlen // one row for each action
 	switch name {
 	case action.SessionOpen:
 		return handler{(*parsedAction).readOpen, (*Machine).applySessionStep}

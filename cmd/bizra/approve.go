@@ -39,7 +39,7 @@ func listWaiting(cmd *cobra.Command, desks approver.Desks) error {
 	case err != nil && len(calls) == 0:
 		return err
 	case err != nil:
-		note(cmd, "More calls may wait, because a region does not answer: %v", err)
+		note(cmd, "More calls may wait, because a region does not answer. `bizra status` says why.")
 	case list.More:
 		note(cmd, "There are more calls, which follow when these are decided. `bizra approve ID` finds any call.")
 	case len(calls) == 0:

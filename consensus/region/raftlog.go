@@ -222,7 +222,7 @@ func (w *walLog) shrinkSealed() error {
 		// Only the index and a commit record follow the entries. The index has 4 bytes for each entry, and an entry
 		// has at least 8.
 		const commitBytesMax = 64
-		usedMax := int64(info.IndexStart + info.IndexStart/2 + commitBytesMax) //nolint:gosec // compared above
+		usedMax := int64(info.IndexStart + info.IndexStart/2 + commitBytesMax)
 		if err := os.Truncate(filepath.Join(w.path, walsegment.FileName(info)), usedMax); err != nil {
 			return err
 		}

@@ -181,7 +181,7 @@ func (s *Service) sendHeartbeat(leaving bool) time.Duration {
 	}
 
 	h := heartbeat{
-		EveryMillis: uint32(interval / time.Millisecond), //nolint:gosec // at most heartbeatIntervalMax
+		EveryMillis: uint32(interval / time.Millisecond), // at most heartbeatIntervalMax
 		Federation:  s.cfg.Federation,
 		Region:      s.cfg.Access.Region(),
 		Node:        s.node,

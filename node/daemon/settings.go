@@ -10,9 +10,10 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/bizra/bizra/internal/typo"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/bizra/bizra/internal/typo"
 )
 
 const (

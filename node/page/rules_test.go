@@ -181,7 +181,7 @@ func TestListsReadOnlyShortTexts(t *testing.T) {
 	}
 
 	text := s.get("/activity/"+long, http.StatusOK)
-	expectWords(t, text, "Helps a customer.", "word word")
+	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 2))
 	if strings.Contains(text, strings.Repeat("word ", 201)) {
 		t.Error("the call has more than 1,000 bytes of its arguments")
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -70,8 +71,8 @@ func (r *Receiver) wants(call *fsm.Request) bool {
 
 // ParseSecret decodes a secret as the libraries for Standard Webhooks do: base64, after an optional "whsec_".
 func ParseSecret(text string) ([]byte, error) {
-	secret, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(text, "whsec_"))
-	if err != nil || len(secret) < secretBytesMin {
+	secret, valid := pci.DecodeBase64(strings.TrimPrefix(text, "whsec_"))
+	if !valid || len(secret) < secretBytesMin {
 		return nil, fmt.Errorf("the secret must be at least %d random bytes in base64: "+
 			"`openssl rand -base64 32` makes one", secretBytesMin)
 	}
@@ -106,7 +107,7 @@ func newMessage(call *fsm.Request, team string) message {
 		because = " (rule " + format.List(call.Rules) + ")"
 	}
 	until := time.UnixMilli(call.UntilMillis).UTC().Format("2 Jan 15:04 MST")
-	m.Text = fmt.Sprintf("Agent `%s` asks to call `%s`%s. Read it and decide before %s: `bizra approve %s`",
+	m.Text = fmt.Sprintf("Agent %#q asks to call %#q%s. Read it and decide before %s: `bizra approve %s`",
 		m.Agent, cmp.Or(m.Tool, "a tool"), because, until, m.ID)
 	return m
 }

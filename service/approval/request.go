@@ -70,15 +70,6 @@ func (req *Request) Command() string {
 	return calltext.Command(req.Tool, req.Folder, calltext.Arguments(req.Input))
 }
 
-// Masked returns the call without its secrets. Use it for output that an agent may read.
-func (req *Request) Masked() *Request {
-	masked := *req
-	masked.Input = pci.Value{}
-	masked.Text = calltext.MaskedInput(calltext.Arguments(req.Input))
-	masked.Context = calltext.MaskedInFull(req.Context)
-	return &masked
-}
-
 // Arguments returns the whole input as named values, even if it is not an object.
 func (req *Request) Arguments() []pci.Field {
 	if req.Input.Kind() != pci.ObjectKind {

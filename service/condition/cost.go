@@ -59,7 +59,7 @@ func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *ui
 			steps += weigh(result, CostMax)
 		}
 	}
-	return new(uint64(steps)) //nolint:gosec // it is not negative
+	return new(uint64(steps))
 }
 
 // [addCosts] inserts these functions. They return their last argument, and no condition can name them.

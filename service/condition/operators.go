@@ -44,7 +44,8 @@ func makeStrict(step interpreter.InterpretableV2) (interpreter.InterpretableV2, 
 	case operators.In:
 		strict.apply = isIn
 	case overloads.Matches:
-		return strict, strict.compilePattern()
+		err := strict.compilePattern()
+		return strict, err
 	case operators.Add, operators.Subtract, operators.Multiply, operators.Divide, operators.Modulo:
 		apply := func(args ...ref.Val) ref.Val { return calculate(name, args[0], args[1]) }
 		return interpreter.NewCall(call.ID(), name, "", call.Args(), apply), nil

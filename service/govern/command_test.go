@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/service/calltext"
-	"github.com/bizra/bizra/service/homefile"
 )
 
 // These lines go to the log, the index and the OTLP receiver.
@@ -60,13 +59,5 @@ func TestInventedArgumentsDoNotNameACall(t *testing.T) {
 		if line := calltext.Command(tool, "/", input); !strings.Contains(line, "real") || tool != "Bash" && !strings.HasPrefix(line, tool) {
 			t.Errorf("%s is listed as %q", tool, line)
 		}
-	}
-}
-
-func TestListedApprovalsAreMasked(t *testing.T) {
-	h := newHome(t)
-	w := waits(t, h, bashBefore("s1", "t1", "NPM_TOKEN=hunter2 npm publish"))
-	if text := string(homefile.Marshal(w.Masked())); strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
-		t.Errorf("the call is listed as %s", text)
 	}
 }

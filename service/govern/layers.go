@@ -201,8 +201,8 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 	if err != nil {
 		// The error is quoted, because it may repeat the words of a model or of a project's file.
 		shown := calltext.OneLine(secret.Mask(err.Error()), partShownMax)
-		w.problems[rule.Name] = fmt.Sprintf("The rule applies because its condition failed: `%s`.",
-			strings.ReplaceAll(shown, "`", "'"))
+		shown = strings.ReplaceAll(shown, "`", "'")
+		w.problems[rule.Name] = "The rule applies because its condition failed: `" + shown + "`."
 	}
 	return !holds
 }

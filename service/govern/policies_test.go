@@ -151,12 +151,9 @@ func TestPolicies(t *testing.T) {
 			t.Parallel() // each mostly waits for its own region
 
 			run := startPolicy(t, policy.Policy, policy.Calls[0].Teams)
-			day := time.Now().UTC().Day()
+			avoidMidnight()
 			for i, call := range policy.Calls {
 				got, reason := run.try(t, strconv.Itoa(i), &call)
-				if time.Now().UTC().Day() != day {
-					t.Skip("midnight has reset the limits")
-				}
 				if got != call.Expect || !strings.Contains(reason, call.Says) {
 					t.Errorf("call %d, %s %v: %s %q; want %s %q", i+1, call.Tool, call.Args, got, reason, call.Expect, call.Says)
 				}

@@ -342,18 +342,18 @@ func TestWhenAClickIsEnough(t *testing.T) {
 	}
 }
 
-// skipNearMidnight skips a test during which the period of a daily limit could end.
-func skipNearMidnight(t *testing.T) {
-	t.Helper()
-	if now := time.Now().UTC(); now.Day() != now.Add(2*time.Minute).Day() {
-		t.Skip("the day of UTC is about to end")
+// avoidMidnight waits for the next day of UTC if the period of a daily limit could end during a test.
+func avoidMidnight() {
+	const day = 24 * time.Hour
+	if left := time.Until(time.Now().Truncate(day).Add(day)); left < 2*time.Minute {
+		<-time.After(left)
 	}
 }
 
 const dailyLimit = `{name: daily, deny: {tool: refund}, above: {sum: amount, limit: 250, per: day}}`
 
 func TestReplicasCannotOverspend(t *testing.T) {
-	skipNearMidnight(t)
+	avoidMidnight()
 	desk := deskWith(t, dailyLimit, asksLarge, `{name: models, deny: {tool: model}, above: {limit: 1, per: day}}`)
 	first, second := desk.replica(), desk.replica()
 	desk.approve(first, wantWait(t, first, refundOf(t, 200), ""))
@@ -374,7 +374,7 @@ func TestReplicasCannotOverspend(t *testing.T) {
 }
 
 func TestAPersonDecidesAboveALimit(t *testing.T) {
-	skipNearMidnight(t)
+	avoidMidnight()
 	desk := deskWith(t, dailyLimit, `{name: many, ask: {tool: refund}, above: {limit: 1, per: day}}`)
 	home := desk.laptop()
 	runCall(t, home, refundOf(t, 100))
@@ -433,7 +433,7 @@ func TestARefusedRequestIsNotRepeated(t *testing.T) {
 }
 
 func TestGatewayThenSDK(t *testing.T) {
-	skipNearMidnight(t)
+	avoidMidnight()
 	desk := deskWith(t, asksLarge, dailyLimit)
 	service := desk.laptop()
 	program := reopen(t, service)

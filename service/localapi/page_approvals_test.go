@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/settings"
@@ -276,5 +277,19 @@ func TestApprovalEndsInTheRegion(t *testing.T) {
 				t.Error("the region still accepts a step that uses the approval")
 			}
 		})
+	}
+}
+
+// An agent may read the list that `bizra approve --json` prints.
+func TestListedApprovalsAreMasked(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	d.call("Bash", `{"command":"NPM_TOKEN=hunter2 npm publish"}`)
+
+	list, err := HomeDesk(d.home, "", "test").Waiting(t.Context(), "", 10)
+	text := string(homefile.Marshal(list))
+	if err != nil || strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
+		t.Errorf("the call is listed as %s (%v), want it without the secret", text, err)
 	}
 }

@@ -8,9 +8,9 @@ import (
 // RequestNote says what a home has done about a call that asks for an approval. It keeps repeats of the call from
 // asking again. Whether the call is approved, only the region knows.
 type RequestNote struct {
-	Record    string    `json:"record,omitempty"` // id in the log of the last attempt that asked
-	At        time.Time `json:"at,omitzero"`      // when it asked
-	Queued    bool      `json:"queued,omitempty"` // its item is in the outbox
+	Record    string    `json:"record,omitempty"`    // id in the log of the last attempt that asked
+	At        time.Time `json:"at,omitzero"`         // when it asked
+	Queued    bool      `json:"queued,omitempty"`    // its item is in the outbox
 	Refusal   string    `json:"refusal,omitempty"`   // why the region did not take it as a request
 	Withdrawn bool      `json:"withdrawn,omitempty"` // by the application, which the region does not know yet
 }

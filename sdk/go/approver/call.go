@@ -40,9 +40,9 @@ type Call struct {
 	Input   []Argument `json:"-"`
 	Context []Argument `json:"-"` // facts from the application
 
-	Local    bool   `json:"local,omitempty"`    // an agent of this machine has made it
-	Project  string `json:"project,omitempty"`  // for which its rule can be approved always; "" if it cannot
-	Warning  string `json:"warning,omitempty"`  // why nobody must approve it here
+	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
+	Project  string `json:"project,omitempty"`   // for which its rule can be approved always; "" if it cannot
+	Warning  string `json:"warning,omitempty"`   // why nobody must approve it here
 	NotYours bool   `json:"not_yours,omitempty"` // another key must approve it
 }
 

@@ -36,10 +36,10 @@ type Program struct {
 func Copy(t testing.TB, path string, ahead time.Duration) *Program {
 	t.Helper()
 	if runtime.GOOS != "linux" || runtime.GOARCH != "amd64" {
-		t.Skip("a wrong clock needs linux/amd64")
+		t.Skip("a wrong clock needs linux/amd64") //nolint:forbidigo // it changes machine code
 	}
 
-	image, err := os.ReadFile(path)
+	image, err := os.ReadFile(path) //nolint:gosec // a test names it
 	if err != nil {
 		t.Fatal(err)
 	}
