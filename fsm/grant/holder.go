@@ -55,10 +55,10 @@ func JoinDraft(d *federation.Document, region string, invitation federation.Key,
 	}
 
 	keys := map[string]any{string(holderKey): holder.data()}
-	for purpose, consent := range n.Consents {
+	for purpose, consent := range n.Consents { //detlint:allow it only fills another map
 		keys[string(purpose)] = consent.data()
 	}
-	for purpose, key := range n.Keys {
+	for purpose, key := range n.Keys { //detlint:allow it only fills another map
 		consent, err := SignConsent(key, invitation, holder.Key, purpose)
 		if err != nil {
 			return pci.Draft{}, err
