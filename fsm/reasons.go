@@ -85,10 +85,10 @@ const (
 	ReasonAnchorNotExtending = "anchor-not-extending"
 
 	reasonApprovalNeeded  = outcome.ReasonApprovalNeeded
-	reasonApprovalUnknown = "approval-unknown"
-	reasonApprovalExpired = "approval-expired"
-	reasonApprovalSpent   = "approval-spent"
-	reasonApprovalDiffers = "approval-differs"
+	reasonApprovalUnknown = outcome.ReasonApprovalUnknown
+	reasonApprovalExpired = outcome.ReasonApprovalExpired
+	reasonApprovalSpent   = outcome.ReasonApprovalSpent
+	reasonApprovalDiffers = outcome.ReasonApprovalDiffers
 	reasonApprovalUntil   = "approval-until-out-of-range"
 	reasonApprovalRule    = "approval-rule-unknown"
 	reasonApprovalsFull   = "approval-limit-reached"

@@ -18,3 +18,11 @@ const (
 	ReasonRequestExpired  = "request-expired"
 	ReasonRequestsFull    = "request-limit-reached"
 )
+
+// The reasons with which a region refuses the approval that a step names.
+const (
+	ReasonApprovalUnknown = "approval-unknown"
+	ReasonApprovalExpired = "approval-expired"
+	ReasonApprovalSpent   = "approval-spent"
+	ReasonApprovalDiffers = "approval-differs" // it is for another call, or does not satisfy the rules
+)

@@ -27,7 +27,7 @@ const WaitingMax = 256
 const dirWaiting = "waiting"
 
 var (
-	// ErrNotWaiting indicates an id of which this machine has no copy.
+	// ErrNotWaiting means that no call with that id waits on this machine.
 	ErrNotWaiting = errors.New("no call waits for an approval")
 	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
 	ErrChanged = errors.New("was changed since it was denied: do not approve it")

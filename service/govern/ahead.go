@@ -82,7 +82,14 @@ func (g *Governor) purposeOf(pending *pendingCall, request *approval.Request) st
 }
 
 // lacksApproval reports whether the region has refused a step that it would accept with a new approval.
-func lacksApproval(proof *store.Proof) bool { return strings.HasPrefix(proof.Reason, "approval-") }
+func lacksApproval(proof *store.Proof) bool {
+	switch proof.Reason {
+	case outcome.ReasonApprovalNeeded, outcome.ReasonApprovalUnknown, outcome.ReasonApprovalExpired,
+		outcome.ReasonApprovalSpent, outcome.ReasonApprovalDiffers:
+		return true
+	}
+	return false
+}
 
 // applyLimits lets the region decide about a call that only a limit can stop. If settled is false, a rule asks.
 func (g *Governor) applyLimits(ctx context.Context, att *attempt) (_ Decision, settled bool) {

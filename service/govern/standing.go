@@ -85,7 +85,7 @@ func (g *Governor) useStanding(ctx context.Context, att *attempt) bool {
 	defer cancel()
 
 	proof := g.submitAhead(ctx, att, standing.ID, outcome.ApprovalStanding)
-	if lacksApproval(&proof) && proof.Reason != "approval-differs" {
+	if lacksApproval(&proof) && proof.Reason != outcome.ReasonApprovalDiffers {
 		g.Approvals().ForgetStanding(standing.ID, att.pending.Agent)
 	}
 	if !att.pending.inLedger() {

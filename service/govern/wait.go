@@ -28,7 +28,7 @@ const requestPause = 30 * time.Second
 type inquiry struct {
 	request *approval.Request
 	note    store.RequestNote // from before the region was asked
-	known   wire.Request      // as the region has it; empty if it does not
+	known   wire.Request      // the region's record of the request, or empty
 	silence error             // why the region has not answered
 
 	askerKey string // of the stored name under which the call waits in its session

@@ -450,8 +450,8 @@ func (h *Home) Withdraw(names ...string) error {
 	return h.Reload()
 }
 
-// SignLayer signs rules of which the approver has written one layer. The other is only what a node has reported, so
-// SignLayer fails if that has lost something that was signed.
+// SignLayer signs the rules after the approver has changed the layer written. The other layer comes from a node, which
+// is not trusted. So SignLayer fails if that layer lacks something that was signed before.
 func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) error {
 	if h.signed == nil {
 		return h.Sign(key, rules)
