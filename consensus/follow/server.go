@@ -243,9 +243,16 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 }
 
 func (srv *Server) write(s Stream, f *frame) error {
-	limit := srv.cfg.writeTimeout + progress.Allowance(f.EncodedBytesMost())
+	limit := srv.cfg.writeTimeout
 	slow := time.AfterFunc(limit, func() { _ = s.Reset() })
-	err := p2p.WriteMessage(s, FrameBytesMax, f)
+	out := progress.Writer(s, func(allowed time.Duration) {
+		if inTime := slow.Stop(); inTime {
+			limit = srv.cfg.writeTimeout + allowed
+			slow.Reset(limit)
+		}
+	})
+
+	err := p2p.WriteMessage(out, FrameBytesMax, f)
 	if inTime := slow.Stop(); !inTime {
 		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, limit)
 	}

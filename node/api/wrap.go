@@ -92,13 +92,22 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 	}
 
 	if len(rep.body) > leaseWriteBytes {
-		w = held
-		deadline := time.Now().Add(writeTimeout + progress.Allowance(len(rep.body)))
-		_ = http.NewResponseController(w).SetWriteDeadline(deadline) // fails only without a connection
+		w = patientWriter{held}
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
 	return cause
+}
+
+// patientWriter postpones the connection's deadline for as long as the client reads.
+type patientWriter struct{ http.ResponseWriter }
+
+func (w patientWriter) Write(data []byte) (int, error) {
+	connection := http.NewResponseController(w.ResponseWriter)
+	out := progress.Writer(w.ResponseWriter, func(allowed time.Duration) {
+		_ = connection.SetWriteDeadline(time.Now().Add(writeTimeout + allowed)) // fails only without a connection
+	})
+	return out.Write(data)
 }
 
 // withPatientBody returns the request with a body whose progress postpones the connection's deadlines.
