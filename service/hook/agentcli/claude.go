@@ -38,7 +38,9 @@ func claudeCode() *CLI {
 
 // claudeEvents returns the events that need the hook. Some other CLIs have the same ones.
 func claudeEvents() []string {
-	return []string{"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "Stop", "SessionEnd"}
+	return []string{
+		"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd",
+	}
 }
 
 func claudeCanAsk(e *Event) bool {

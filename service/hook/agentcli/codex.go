@@ -26,7 +26,7 @@ func codex() *CLI {
 		CLI:            *agents.Lookup(Codex),
 		Shell:          Shell{Tool: "exec_command", Command: "cmd"},
 		Launch:         launchCodex,
-		events:         []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"},
+		events:         []string{"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd"},
 		onFailure:      true,
 		endSeconds:     3, // Codex warns about a longer timeout
 		onlyFields:     []string{"hooks", "description"},

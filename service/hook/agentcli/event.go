@@ -44,6 +44,7 @@ type Event struct {
 	Subagent     string // id of the subagent; "" for the main agent
 	SubagentType string
 	Mode         string // the CLI's permission mode, such as "default" or "bypassPermissions"; may be ""
+	Prompt       string // what a person wrote, for the kind [Prompt]; may be ""
 	Tool         string
 	Call         string // the CLI's id of the tool call; may be ""
 	Input        pci.Value
@@ -129,6 +130,13 @@ func (e *Event) read(m fields) error {
 	if e.CLI == "" {
 		e.CLI = recognize(m)
 	}
+
+	// A model writes the prompt of a subagent.
+	if e.Kind == Prompt && e.Subagent == "" {
+		message, _ := m.text("prompt") // what is no text names no target
+		e.Prompt = Typed(message)
+	}
+
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
 		return nil
 	}

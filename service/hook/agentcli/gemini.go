@@ -15,7 +15,7 @@ func geminiCLI() *CLI {
 		CLI:          *agents.Lookup(Gemini),
 		Shell:        Shell{Tool: "run_shell_command", Command: "command"},
 		Launch:       launchGemini,
-		events:       []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"},
+		events:       []string{"BeforeTool", "AfterTool", "SessionStart", "BeforeAgent", "AfterAgent", "SessionEnd"},
 		millis:       true,
 		comments:     true,
 		ownFiles:     geminiExtension,

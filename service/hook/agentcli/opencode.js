@@ -41,6 +41,10 @@ export const Bizra = async ({ directory }) => {
   const tell = (e) => run(e).catch((fault) => console.error(`bizra-hook: ${fault.message}`))
 
   return {
+    "chat.message": async (input, output) => {
+      const typed = output.parts.filter((part) => part.type === "text" && !part.synthetic)
+      await tell(event("UserPromptSubmit", input.sessionID, { prompt: typed.map((part) => part.text).join("\n") }))
+    },
     "tool.execute.before": async (input, output) => {
       const call = { tool_name: input.tool, tool_use_id: input.callID, tool_input: output.args }
       let answer
@@ -56,13 +60,15 @@ export const Bizra = async ({ directory }) => {
     "tool.execute.after": async (input, output) => {
       const call = running.get(input.callID) ?? { tool_name: input.tool, tool_use_id: input.callID }
       running.delete(input.callID)
-      const answer = await tell(event("PostToolUse", input.sessionID, { ...call, tool_response: { output: output.output, exit_code: output.metadata?.exit } }))
+      // The tool of an MCP server has content in place of output.
+      const tool_response = { output: output.output, content: output.content, exit_code: output.metadata?.exit }
+      const answer = await tell(event("PostToolUse", input.sessionID, { ...call, tool_response }))
       const warning = answer?.hookSpecificOutput?.additionalContext
       if (warning && typeof output.output === "string") output.output += "\n\n" + warning
     },
     event: async ({ event: { type, properties: p } }) => {
       if (type === "session.created") {
-        if (p.info.parentID) parents.set(p.info.id, p.info.parentID)
+        if (p.info.parentID) parents.set(p.info.id, parents.get(p.info.parentID) ?? p.info.parentID)
         else await tell(event("SessionStart", p.info.id, { source: "startup" }))
       } else if (type === "session.idle" && !parents.has(p.sessionID)) {
         await tell(event("Stop", p.sessionID))
