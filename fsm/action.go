@@ -117,6 +117,8 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 		return handler{(*parsedAction).readStep, (*Machine).applySessionStep}
 	case action.PatternElevate:
 		return handler{(*parsedAction).readPattern, (*Machine).elevatePattern}
+	case action.PatternReport:
+		return handler{(*parsedAction).readInjection, (*Machine).reportInjection}
 	case action.MemoryStore:
 		return handler{(*parsedAction).readMemory, (*Machine).storeMemory}
 	case action.MemoryForget:

@@ -24,6 +24,16 @@ type offered struct {
 	Agent, Name string   // only of an agent's pattern
 }
 
+func (*parsedAction) readInjection(o *pci.Object) { pattern.ReadReport(o) }
+
+// reportInjection accepts only a person's report. It changes no state, because finders read the entries.
+func (*Machine) reportInjection(eval *evaluation) error {
+	if !eval.sender.operator && !eval.sender.agent.Approver {
+		return refuse(pci.RejectRoleViolation, reasonNoApprover)
+	}
+	return nil
+}
+
 // elevatePattern adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses
 // its oldest.
 func (m *Machine) elevatePattern(eval *evaluation) error {

@@ -163,7 +163,7 @@ var sentences = map[string]string{
 		"A rule that denies has no exceptions.",
 	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
 	reasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
-		"true, can approve a call.",
+		"true, can approve a call or report an injection.",
 	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
 	reasonApprovesOther: "An approver can approve only calls of agents that have the same owner, " +
 		"unless a rule asks its team.",

@@ -35,7 +35,9 @@ func (r *Region) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts []
 		receipt := &receipts[i]
 		// The text of a denied memory is not kept, because no agent could forget it.
 		refusedMemory := receipt.Action == action.MemoryStore && !receipt.Accepted()
-		if !receipt.HasEntry || refusedMemory || revoked[receipt.Index] {
+		// No person has signed a denied report.
+		refusedReport := receipt.Action == action.PatternReport && !receipt.Accepted()
+		if !receipt.HasEntry || refusedMemory || refusedReport || revoked[receipt.Index] {
 			continue
 		}
 

@@ -16,6 +16,7 @@ const (
 	SessionMerge      = "session.merge"
 	SessionRollback   = "session.rollback"
 	PatternElevate    = "pattern.elevate"
+	PatternReport     = "pattern.report"
 	MemoryStore       = "memory.store"
 	MemoryForget      = "memory.forget"
 	ApprovalGrant     = "approval.grant"
@@ -142,6 +143,10 @@ var table = []Info{
 	{
 		Name: PatternElevate, Senders: Agents,
 		Words: Words{Do: "publish", Did: "published", Object: "a pattern", BeforeName: "the pattern"},
+	},
+	{
+		Name: PatternReport, Senders: AgentsAndOperators,
+		Words: Words{Do: "report", Did: "reported", Object: "an injection", BeforeName: "an injection in conversation"},
 	},
 	{
 		Name: MemoryStore, Senders: Agents,

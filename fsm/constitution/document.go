@@ -28,6 +28,7 @@ const (
 	ToolsMax          = 1000 // declarations
 	ConditionBytesMax = 1024
 	LabelsMax         = 32
+	FindersMax        = 32
 	PatternsMax       = 64 // of a label
 	PatternBytesMax   = 256
 	MessageBytesMax   = 512
@@ -64,6 +65,8 @@ type Constitution struct {
 	Labels map[string][]string
 	Rules  []effect.Rule // if equally strict rules match, the first one decides
 	Tools  effect.Declarations
+	// Finders has the public keys whose injected passages cause questions, sorted. Those of other keys only warn.
+	Finders []string
 }
 
 // Thresholds are the minimum scores of a proof, and time windows.
@@ -162,11 +165,13 @@ func (c *Constitution) Digest() [32]byte {
 }
 
 // Canonical returns the document as canonical JSON. It has every field, including those with default values. Only
-// rules, tools and spending omit fields, because an absent field there selects everything or sets no limit.
+// rules, tools and spending omit fields, because an absent field there selects everything or sets no limit. An empty
+// list of finders is left out too.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
 		m.Object("breaker", c.Breaker.fields)
 		m.Object("composite", c.Composite.fields)
+		writeValues(m, "finders", c.Finders)
 		writeLabels(m, c.Labels)
 		m.Object("limits", c.Limits.fields)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)

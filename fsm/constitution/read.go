@@ -119,7 +119,9 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 		return nil, parser.problems // further faults may only come from the other version
 	}
 
-	known := []string{"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "tools", "rules"}
+	known := []string{
+		"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "tools", "rules", "finders",
+	}
 	if base != nil {
 		known = append(known, "extends")
 	}
@@ -146,7 +148,21 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	}
 
 	doc.Tools = parser.readTools(m.get("tools"))
+	doc.Finders = m.finders()
 	return &doc, parser.problems
+}
+
+// finders reads keys and not ids, because a node without another region's ledger cannot check that region's ids.
+func (m *mapping) finders() []string {
+	keys := m.texts("finders", FindersMax, PatternBytesMax)
+	for _, key := range keys {
+		var public [32]byte
+		if !pci.DecodeHex(public[:], key) {
+			m.r.fault(m.get("finders"), "finders", "must be public keys of 64 lower-case hexadecimal digits, not %q: "+
+				"`bizra keygen --public FILE` prints one", key)
+		}
+	}
+	return keys
 }
 
 func (r *reader) knowsVersion(root *node) bool {

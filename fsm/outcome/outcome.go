@@ -130,6 +130,7 @@ type Pattern struct {
 	Digest       string  `json:"digest"` // digest of the envelope that published it
 	Region       string  `json:"region"`
 	Agent        string  `json:"agent"`
+	Key          string  `json:"key,omitempty"` // public key that signed the envelope
 	Name         string  `json:"name"`
 	Statement    string  `json:"statement"`
 	Session      string  `json:"session,omitempty"`

@@ -23,6 +23,10 @@
 // Between federations, patterns travel in short lists ([Fit]), without these numbers. There they are ranked by the
 // number of children that report them.
 //
+// An injected passage is a pattern whose statement has only fingerprints. [Find] finds passages in the reports of
+// people, and a [Set] recognizes them in other texts. It recognizes copies, not rewordings. Neither runs while a region
+// applies an entry, so Unicode's tables do not enter the state.
+//
 // All functions are pure and give the same bits on every processor. The package verifies no signature and stores
 // nothing.
 package pattern

@@ -163,7 +163,13 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 		// Another region may use a newer state version, with another format.
 		return gossip.Validation{Result: gossip.Ignore}
 	}
-	return s.cfg.Validate(ctx, env, &k.p)
+
+	// A finder has a relay limit of its own, so that agents cannot use it up.
+	result := s.cfg.Validate(ctx, env, &k.p)
+	if result.Result == gossip.Accept && s.isOfFinder(k) {
+		result.RelayLimit = "finder/" + k.p.Region
+	}
+	return result
 }
 
 // deliver stores a message. It ignores errors, because validate has parsed the message and verified its signature.
@@ -221,10 +227,13 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	switch {
 	case len(namesakes) > 1:
 		dropped = slices.MinFunc(namesakes, compareTimes)
+	case len(own) > s.perAgentMax && s.isOfFinder(added):
+		// A finder repeats its current passages, so the oldest is one that has ended, whatever its impact.
+		dropped = slices.MinFunc(own, compareTimes)
 	case len(own) > s.perAgentMax:
 		dropped = own[len(own)-1]
 	case len(s.ordered) > s.max:
-		dropped = s.ordered[len(s.ordered)-1]
+		dropped = s.weakest()
 	default:
 		if s.cfg.OnAdded != nil {
 			s.cfg.OnAdded()
@@ -235,6 +244,23 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })
 	s.evicted.Inc()
 	return dropped != added, nil
+}
+
+// weakest returns the pattern with the least impact. It spares those of finders, because anybody can claim an impact.
+func (s *Store) weakest() *storedPattern {
+	for _, stored := range slices.Backward(s.ordered) {
+		if !s.isOfFinder(stored) {
+			return stored
+		}
+	}
+	return s.ordered[len(s.ordered)-1]
+}
+
+func (s *Store) isOfFinder(stored *storedPattern) bool {
+	if s.cfg.Document == nil || s.cfg.Document() == nil {
+		return false
+	}
+	return slices.Contains(s.cfg.Document().Constitution.Finders, hex.EncodeToString(stored.env.Sender.PublicKey[:]))
 }
 
 func sameAgent(a, b *storedPattern) bool {
@@ -316,6 +342,7 @@ func (k *storedPattern) item() outcome.Pattern {
 		Digest:       hex.EncodeToString(digest[:]),
 		Region:       k.p.Region,
 		Agent:        k.env.Sender.AgentID,
+		Key:          hex.EncodeToString(k.env.Sender.PublicKey[:]),
 		Name:         k.p.Name,
 		Statement:    k.p.Statement,
 		Session:      k.p.Session,

@@ -312,7 +312,7 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 		}
 		if shown.Session == "" {
 			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
-				data.At("scope").String(), data.At("child").String())
+				data.At("scope").String(), data.At("child").String(), data.At("conversation").String())
 		}
 	}
 

@@ -60,7 +60,7 @@ func roleForProof(e *pci.Envelope) access.Role {
 	rejects := e.Payload.Action == action.ApprovalEnd && e.Payload.Data.At("agent_id").String() != e.Sender.AgentID
 
 	switch {
-	case e.Payload.Action == action.ApprovalGrant, rejects:
+	case e.Payload.Action == action.ApprovalGrant, e.Payload.Action == action.PatternReport, rejects:
 		return access.Approver
 	case action.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
 		return access.Operator

@@ -136,7 +136,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 		data["until"] = stored.Until
 	}
 
-	receipt, err := c.submitMemory(ctx, action.MemoryStore, data, sender, text)
+	receipt, err := c.submitWithTexts(ctx, action.MemoryStore, data, sender, text)
 	if err != nil {
 		return "", err
 	}
@@ -151,7 +151,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 	return "", receipt.Err()
 }
 
-func (c *Client) submitMemory(
+func (c *Client) submitWithTexts(
 	ctx context.Context, action string, data map[string]any, s Sender, texts ...detached.Text,
 ) (*Receipt, error) {
 	p, err := payloadOf(action, data)
@@ -169,7 +169,7 @@ func (c *Client) submitMemory(
 // Forget erases a memory, by its whole id. The sender is its author, an agent of the same owner, or an [Operator].
 // When Forget has returned nil, no voter shows the text. The error is a [*pci.Reject] if the region denies it.
 func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
-	r, err := c.submitMemory(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
+	r, err := c.submitWithTexts(ctx, action.MemoryForget, map[string]any{"memory": id}, s)
 	if err != nil {
 		return err
 	}

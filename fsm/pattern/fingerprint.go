@@ -1,0 +1,106 @@
+package pattern
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// Limits of fingerprints.
+const (
+	FingerprintWords = 8
+	FingerprintsMax  = 120 // of a passage; more do not fit into a statement
+
+	wordBytesMax = 64 // the rest of a longer word is ignored
+)
+
+// passageMark is the first word of a statement that consists of fingerprints.
+const passageMark = "passage"
+
+// Fingerprint is the first eight bytes of the SHA-256 of eight consecutive [Words], joined by spaces.
+type Fingerprint uint64
+
+// Words returns the runs of letters and numbers of a text, in lower case. The escape \n also separates words, because
+// results often quote text.
+func Words(text string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		word := make([]byte, 0, wordBytesMax+utf8.UTFMax)
+		for i, r := range text {
+			endsEscape := r == 'n' && i > 0 && text[i-1] == '\\'
+			inWord := !endsEscape && (unicode.IsLetter(r) || unicode.IsNumber(r))
+			switch {
+			case inWord && len(word) < wordBytesMax:
+				word = utf8.AppendRune(word, unicode.ToLower(r))
+			case !inWord && len(word) > 0:
+				if !yield(string(word)) {
+					return
+				}
+				word = word[:0]
+			}
+		}
+
+		if len(word) > 0 {
+			yield(string(word))
+		}
+	}
+}
+
+// fingerprints returns one fingerprint for each word that seven more follow. It needs constant memory.
+func fingerprints(words iter.Seq[string]) iter.Seq[Fingerprint] {
+	return func(yield func(Fingerprint) bool) {
+		var window []byte // each word with a space after it
+		count := 0
+		for word := range words {
+			window = append(append(window, word...), ' ')
+			count++
+			if count < FingerprintWords {
+				continue
+			}
+
+			sum := sha256.Sum256(window[:len(window)-1])
+			if !yield(Fingerprint(binary.BigEndian.Uint64(sum[:]))) {
+				return
+			}
+			window = slices.Delete(window, 0, slices.Index(window, ' ')+1)
+		}
+	}
+}
+
+// statementOf returns the statement of a passage. It has no text, because agents read patterns.
+func statementOf(prints []Fingerprint) string {
+	statement := []byte(passageMark)
+	for _, each := range prints {
+		statement = fmt.Appendf(statement, " %016x", uint64(each))
+	}
+	return string(statement)
+}
+
+// nameOf returns the name of a passage. All who find the same passage give it the same name.
+func nameOf(prints []Fingerprint) string {
+	sum := sha256.Sum256([]byte(statementOf(prints)))
+	return fmt.Sprintf("injected-%x", sum[:4])
+}
+
+// ParseStatement returns the fingerprints in the statement of a passage, and nil for any other statement.
+func ParseStatement(statement string) (prints []Fingerprint) {
+	list, marked := strings.CutPrefix(statement, passageMark+" ")
+	if !marked {
+		return nil
+	}
+
+	for digits := range strings.SplitSeq(list, " ") {
+		var raw [8]byte
+		if len(prints) == FingerprintsMax || !pci.DecodeHex(raw[:], digits) {
+			return nil
+		}
+		prints = append(prints, Fingerprint(binary.BigEndian.Uint64(raw[:])))
+	}
+	return prints
+}

@@ -1,0 +1,57 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/pattern"
+)
+
+// patternPagesMax is more than the patterns of a node fill.
+const patternPagesMax = 8
+
+// Report tells the region that a text is an injection. The region's readers can see the text, so mask its secrets
+// first. The sender is an approver or an [Operator]. Reports of one conversation count once, so it is safe to repeat.
+// The error is a [*pci.Reject] if the region denies it.
+func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*Receipt, error) {
+	if text == "" || len(text) > pattern.ReportBytesMax {
+		return nil, fmt.Errorf("a report has 1 to %d bytes, not %d", pattern.ReportBytesMax, len(text))
+	}
+
+	beside := detached.Text{Text: strings.ToValidUTF8(text, " ")}
+	_, _ = rand.Read(beside.Salt[:]) // it never fails
+	digest, err := beside.Digest()
+	if err != nil {
+		return nil, err
+	}
+
+	sum := sha256.Sum256([]byte(conversation))
+	data := map[string]any{"conversation": hex.EncodeToString(sum[:pattern.ConversationBytes]), "text": digest}
+	receipt, err := c.submitWithTexts(ctx, action.PatternReport, data, sender, beside)
+	if err != nil {
+		return nil, err
+	}
+	return receipt, receipt.Err()
+}
+
+// Passages returns the injected passages that the node knows. finders are the keys that the constitution names.
+func (c *Client) Passages(ctx context.Context, finders []string) ([]pattern.Known, error) {
+	var rows []Pattern
+	from := new(int64)
+	for pages := 0; from != nil && pages < patternPagesMax; pages++ {
+		page, err := c.Patterns(ctx, PatternFilter{}, *from, PageItemsMax)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, page.Patterns...)
+		from = page.Next
+	}
+	return pattern.Select(rows, finders, time.Now().UnixMilli()), nil
+}
