@@ -68,6 +68,7 @@ type parsedAction struct {
 type work struct {
 	operation   fate.Operation  // without the fields that [work.scored] sets
 	effects     []effect.Effect // nil if none were given
+	targets     effect.Targets
 	tool        string
 	cleared     []string       // IDs of the conditions that were false, sorted
 	amounts     []amount       // sorted by argument
@@ -466,6 +467,7 @@ func (w *work) read(data *pci.Object) {
 	}
 
 	w.effects = effect.ReadList(data)
+	w.targets = effect.ReadTargets(data, w.effects)
 	w.tool = data.OptionalText("tool", wordsBytesMax)
 	w.cleared = readCleared(data)
 	w.amounts = readAmounts(data)

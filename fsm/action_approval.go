@@ -313,7 +313,7 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 		// A standing approval names a rule, and does not expire.
 		rules := m.policy.rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
-		if i < 0 {
+		if i < 0 || rules[i].AsksEachTime() {
 			return nil, refuse(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
 		granted.Effects = constitution.RuleDigest(&rules[i])

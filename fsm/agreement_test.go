@@ -26,7 +26,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			law := fsmtest.Constitution(string(constitution.DefaultText()))
 			edit(&law)
-			law.Thresholds.MeasuredSNRMargin = 1
+			law.Thresholds.PassRateMargin = 1
 			law.Breaker.After = 1_000_000
 			law.Limits.RefusalsPerMinute = 1_000_000
 			r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution = law }))

@@ -163,7 +163,7 @@ func (e *Entry) receipt(inForce *documentInForce) Receipt {
 	}
 
 	switch claims := &e.Envelope.Metadata; {
-	case out.Reason == reasonSNR, out.Reason == reasonSNRMeasured:
+	case out.Reason == reasonSNR, out.Reason == reasonPassRate:
 		rec.Claim = claims.SNRScore
 		rec.ClaimMin = claimMin(con, rec.Action)
 	case out.Reason == reasonIhsan:

@@ -118,8 +118,8 @@ func TestGovernanceNumbers(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		fmt.Sprintf("After %d outcomes\n(`measured_after`)", th.MeasuredAfter),
-		fmt.Sprintf("m + %.2f (`measured_snr_margin`)", th.MeasuredSNRMargin),
+		fmt.Sprintf("After %d outcomes\n(`pass_rate_after`)", th.PassRateAfter),
+		fmt.Sprintf("m + %.2f (`pass_rate_margin`)", th.PassRateMargin),
 	} {
 		if !strings.Contains(string(doc), want) {
 			t.Errorf("the document does not say %s", want)

@@ -19,7 +19,7 @@ import (
 // explain says why a proof was denied and what would make it pass. It returns "" if the reason needs no numbers.
 func (r *Receipt) explain() string {
 	switch {
-	case r.Reason == reasonSNRMeasured && r.Agent != nil:
+	case r.Reason == reasonPassRate && r.Agent != nil:
 		return explainClaim(r.Agent, r.ClaimMin)
 	case r.Code == pci.RejectIhsanBelowMin && r.Claim < r.ClaimMin:
 		return fmt.Sprintf("metadata.ihsan_score is %v, but must be at least %.4g.", r.Claim, r.ClaimMin)
@@ -70,7 +70,7 @@ func claimMin(con *constitution.Constitution, actionName string) float64 {
 
 func explainClaim(s *outcome.AgentStatus, least float64) string {
 	text := fmt.Sprintf("metadata.snr_score is above what this agent's record supports: after %d outcomes its "+
-		"measured SNR is %.4f, so it may claim at most %s", s.Outcomes, s.MeasuredSNR, floored(s.ClaimMax))
+		"pass rate is %.4f, so it may claim at most %s", s.Outcomes, s.PassRate, floored(s.ClaimMax))
 	enough := s.EnoughFrom
 	if s.ClaimMax < least {
 		return fmt.Sprintf("%s. Do not claim less: a claim below %.4g cannot pass and counts as another failure. "+

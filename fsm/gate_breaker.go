@@ -21,7 +21,7 @@ type BreakerDecision struct {
 	Fresh       int64   // outcomes since the last decision
 	Bad         int64   // those of Fresh that were failures
 	Belief      float64 // of the agent's unit
-	Measured    float64 // measured SNR
+	PassRate    float64 // pass rate
 	Reputation  float64 // Belief times Measured
 	UntilMillis int64   // log time at which a mute ends; 0 for other decisions
 }
@@ -58,7 +58,7 @@ func (c *conduct) decide(agentID string, logTime int64, b *constitution.Breaker)
 
 	d := &BreakerDecision{
 		AgentID: agentID, From: c.Breaker, To: to, Outcomes: c.Outcomes, Fresh: c.Fresh, Bad: c.Bad,
-		Belief: c.unit.State().Belief, Measured: c.measuredAt(logTime), Reputation: c.reputation(logTime),
+		Belief: c.unit.State().Belief, PassRate: c.passRateAt(logTime), Reputation: c.reputation(logTime),
 	}
 	if to == outcome.Muted {
 		if logTime-c.UntilMillis >= b.MuteMillisMax {
@@ -187,8 +187,8 @@ func (d *BreakerDecision) fields(m *pci.Fields) {
 	m.Float("belief", &d.Belief)
 	m.Int("fresh", &d.Fresh)
 	m.Token("from", &d.From)
-	m.Float("measured_snr", &d.Measured)
 	m.Int("outcomes", &d.Outcomes)
+	m.Float("pass_rate", &d.PassRate)
 	m.Float("reputation", &d.Reputation)
 	m.Token("to", &d.To)
 	m.Int("until", &d.UntilMillis)

@@ -55,15 +55,15 @@ func (w *worker) bad() fsm.Receipt {
 	return w.r.submit(w.Sign("session.transition", to("of-"+w.AgentID, "active", "meta", map[string]any{"ethics_violation": true}), w.head))[0]
 }
 
-// TestMeasuredSNR compares the machine's measured SNR with its own calculation.
-func TestMeasuredSNR(t *testing.T) {
+// TestPassRate compares the machine's pass rate with its own calculation.
+func TestPassRate(t *testing.T) {
 	r := newRig(t, withConstitution("version: 4\nbreaker: {throttle_below: 0, mute_below: 0}"))
 	w := r.worker("alice")
 	measured := 1.0
 	observe := func(v float64) { measured = 0.95*measured + 0.05*v }
 	check := func(rec fsm.Receipt, claimMax float64) {
 		t.Helper()
-		if a := rec.Agent; a == nil || math.Abs(a.MeasuredSNR-measured) > 1e-12 || math.Abs(a.ClaimMax-claimMax) > 1e-12 {
+		if a := rec.Agent; a == nil || math.Abs(a.PassRate-measured) > 1e-12 || math.Abs(a.ClaimMax-claimMax) > 1e-12 {
 			t.Fatalf("the agent stands at %+v, want measured %v, at most %v", rec.Agent, measured, claimMax)
 		}
 	}
@@ -94,7 +94,7 @@ func TestMeasuredSNR(t *testing.T) {
 	// From here on, claims are compared with the agent's record.
 	refused := r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95)))
 	check(refused, limit) // which does not count against it
-	wantReason(t, refused, "snr-above-measured")
+	wantReason(t, refused, "snr-above-pass-rate")
 	if !strings.Contains(refused.Message(), fmt.Sprintf("%.4f", math.Floor(limit*1e4)/1e4)) {
 		t.Errorf("the message does not say what may be claimed: %s", refused.Message())
 	}
@@ -153,7 +153,7 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 			}
 
 			refused := r.want(pci.RejectSNRBelowMin, w.sign(snr(1)))
-			wantReason(t, refused, "snr-above-measured")
+			wantReason(t, refused, "snr-above-pass-rate")
 			advised := !strings.Contains(refused.Message(), "Do not claim less")
 			if advised != c.lower {
 				t.Fatalf("may be lowered: %t, want %t: %s", advised, c.lower, refused.Message())
@@ -175,7 +175,7 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 
 // TestBreakerThrottlesMutesAndTriesAgain takes one agent through every state of its breaker.
 func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
-	r := newRig(t, withConstitution("version: 4\nthresholds: {measured_snr_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
+	r := newRig(t, withConstitution("version: 4\nthresholds: {pass_rate_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
 	w, honest := r.worker("alice"), r.worker("bob")
 	for range 30 {
 		w.good()
@@ -268,9 +268,9 @@ func (r *rig) checkBreakers(want string) {
 		if e.Kind == fsm.EntryBreaker {
 			d := e.Outcome.Breaker
 			steps = append(steps, fmt.Sprintf("%v→%v", d.From, d.To))
-			if math.Abs(d.Reputation-d.Belief*d.Measured) > 1e-12 {
-				r.t.Errorf("entry %d: reputation %v of belief %v and measured SNR %v",
-					i, d.Reputation, d.Belief, d.Measured)
+			if math.Abs(d.Reputation-d.Belief*d.PassRate) > 1e-12 {
+				r.t.Errorf("entry %d: reputation %v of belief %v and pass rate %v",
+					i, d.Reputation, d.Belief, d.PassRate)
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/constitution"
@@ -47,6 +48,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	defer m.leave(m.enter(LayerFATE))
 
 	if err := m.judgeRules(eval); err != nil {
+		m.scoreHeld(eval, err)
 		return err
 	}
 
@@ -57,4 +59,19 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 		return refuse(pci.RejectFateViolation, reasonFate)
 	}
 	return nil
+}
+
+// scoreHeld scores a step with noise that waits for a person, with the measured SNR as its ethics. These scores only
+// explain. If they decided, no person could approve the step, and a stranger's text could trip the agent's breaker.
+func (m *Machine) scoreHeld(eval *evaluation, denial error) {
+	w := &eval.act.work
+	reject, denied := errors.AsType[*pci.Reject](denial)
+	if !denied || reject.Detail != reasonApprovalNeeded || w.targets.Noise == 0 {
+		return
+	}
+
+	operation := w.scored(w.targets.SNR())
+	scores := m.fate.Judge(&operation)
+	scores.Gaps = nil // they would advise a higher claim, which does not help
+	eval.out.Fate = &scores
 }

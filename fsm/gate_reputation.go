@@ -12,12 +12,12 @@ import (
 )
 
 // No gate can verify the scores that an agent claims for itself. So the machine records how the agent's proofs ended,
-// and computes a measured SNR and a reputation from that.
+// and computes a pass rate and a reputation from that.
 
 const (
-	// measuredFactor is the weight of the past in the measured SNR, an exponential moving average over outcomes. It is
+	// passRateFactor is the weight of the past in the pass rate, an exponential moving average over outcomes. It is
 	// also the part of the deficit to 1 that remains after each minute.
-	measuredFactor = 0.95
+	passRateFactor = 0.95
 	agentWindow    = 12 // number of outcomes that an agent's unit covers
 
 	// recoveryMinutesMax is the number of minutes after which a deficit is gone: 0.95^1000 < 1e-22.
@@ -34,7 +34,7 @@ type conduct struct {
 	Refused     int64
 	Failed      int64   // accepted transitions to failed
 	Outcomes    int64   // proofs that counted, see [evaluation.measured]
-	Measured    float64 // measured SNR at Minute
+	PassRate    float64 // pass rate at Minute
 	Minute      int64   // minute of log time of the last outcome
 	Unit        []byte  // unit over the outcomes, encoded
 	Breaker     outcome.BreakerState
@@ -50,7 +50,7 @@ type conduct struct {
 
 // loadConduct reads an agent's conduct. An agent without proofs has a clean one.
 func loadConduct(e encoding, g store.Getter, id string) (*conduct, error) {
-	c := &conduct{Measured: 1}
+	c := &conduct{PassRate: 1}
 	found, err := load(e, g, stateKeyOf(stateConduct, id), c)
 	if err == nil && found {
 		err = c.unit.UnmarshalBinary(c.Unit)
@@ -64,14 +64,14 @@ func loadConduct(e encoding, g store.Getter, id string) (*conduct, error) {
 	return c, nil
 }
 
-// measuredAt returns the measured SNR at a log time. Each minute, the deficit to 1 shrinks by 5 %.
-func (c *conduct) measuredAt(logTime int64) float64 {
-	deficit := 1 - c.Measured
+// passRateAt returns the pass rate at a log time. Each minute, the deficit to 1 shrinks by 5 %.
+func (c *conduct) passRateAt(logTime int64) float64 {
+	deficit := 1 - c.PassRate
 	if deficit == 0 {
 		return 1
 	}
 	for range min(logTime/minuteMillis-c.Minute, recoveryMinutesMax) {
-		deficit = exact.Mul(measuredFactor, deficit)
+		deficit = exact.Mul(passRateFactor, deficit)
 	}
 	return 1 - deficit
 }
@@ -81,28 +81,28 @@ func (c *conduct) claimMax(logTime int64, margin float64, after int64) float64 {
 	if c.Outcomes < after {
 		return 1
 	}
-	return min(1, c.measuredAt(logTime)+margin)
+	return min(1, c.passRateAt(logTime)+margin)
 }
 
 // claimAllowedMillis returns the log time from which the agent may claim a score, if it has no further outcomes until
 // then.
 func (c *conduct) claimAllowedMillis(logTime int64, claim, margin float64) int64 {
-	deficit := 1 - c.measuredAt(logTime)
+	deficit := 1 - c.passRateAt(logTime)
 	minute := logTime / minuteMillis
 	for range recoveryMinutesMax {
 		if claim <= 1-deficit+margin+claimTolerance {
 			break
 		}
-		deficit = exact.Mul(measuredFactor, deficit)
+		deficit = exact.Mul(passRateFactor, deficit)
 		minute++
 	}
 	return minute * minuteMillis
 }
 
-// reputation returns the belief of the agent's unit times its measured SNR. The belief falls as soon as outcomes get
-// worse, and the measured SNR remembers for longer. The belief alone would be high for an agent that always fails.
+// reputation returns the belief of the agent's unit times its pass rate. The belief falls as soon as outcomes get
+// worse, and the pass rate remembers for longer. The belief alone would be high for an agent that always fails.
 func (c *conduct) reputation(logTime int64) float64 {
-	return exact.Mul(c.unit.State().Belief, c.measuredAt(logTime))
+	return exact.Mul(c.unit.State().Belief, c.passRateAt(logTime))
 }
 
 // count counts a proof that became an entry. If it is measured, value is its outcome: see [evaluation.measured].
@@ -120,7 +120,7 @@ func (c *conduct) count(logTime int64, code pci.Code, measured bool, value float
 		return fmt.Errorf("observe an outcome: %w", err)
 	}
 
-	c.Measured = exact.Mul(measuredFactor, c.measuredAt(logTime)) + exact.Mul(1-measuredFactor, value)
+	c.PassRate = exact.Mul(passRateFactor, c.passRateAt(logTime)) + exact.Mul(1-passRateFactor, value)
 	c.Minute = logTime / minuteMillis
 	c.Outcomes++
 	c.Fresh++
@@ -133,8 +133,8 @@ func (c *conduct) count(logTime int64, code pci.Code, measured bool, value float
 // status returns the agent's status at a log time, under a constitution.
 func (c *conduct) status(logTime int64, con *constitution.Constitution) *outcome.AgentStatus {
 	s := &outcome.AgentStatus{
-		Outcomes: c.Outcomes, MeasuredSNR: c.measuredAt(logTime), Reputation: c.reputation(logTime), Breaker: c.Breaker,
-		ClaimMax: c.claimMax(logTime, con.Thresholds.MeasuredSNRMargin, con.Thresholds.MeasuredAfter),
+		Outcomes: c.Outcomes, PassRate: c.passRateAt(logTime), Reputation: c.reputation(logTime), Breaker: c.Breaker,
+		ClaimMax: c.claimMax(logTime, con.Thresholds.PassRateMargin, con.Thresholds.PassRateAfter),
 	}
 	if c.Breaker == outcome.Muted {
 		s.Until = outcome.Time(c.UntilMillis)

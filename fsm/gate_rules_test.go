@@ -163,7 +163,7 @@ func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 			}
 
 			rec := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{runsCode}), head))
-			if s := rec.Agent; s.MeasuredSNR != 1 || s.ClaimMax != 1 || s.Breaker != outcome.Clear {
+			if s := rec.Agent; s.PassRate != 1 || s.ClaimMax != 1 || s.Breaker != outcome.Clear {
 				t.Errorf("after %d calls the agent stands at %+v, want a clean record", calls, s)
 			}
 

@@ -131,6 +131,10 @@ func (m *Machine) admitAndCatchUp(eval *evaluation, res *Result) error {
 // reached its limit of denials in this minute. Such a proof gets no entry.
 func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
 	eval.out = outcome.Proof{Details: outcome.Details{Session: eval.act.step.Session}}
+	if targets := eval.act.work.targets; targets.Rated() {
+		eval.out.Targets = &outcome.Rating{Targets: targets, MeasuredSNR: targets.SNR()}
+	}
+
 	accessBefore := m.head.Access
 	err = m.judge(eval)
 	if err != nil {
@@ -219,8 +223,8 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	}
 
 	eval.out.Agent = c.status(eval.at.log, m.constitution)
-	if eval.out.Reason == reasonSNRMeasured {
-		margin := m.constitution.Thresholds.MeasuredSNRMargin
+	if eval.out.Reason == reasonPassRate {
+		margin := m.constitution.Thresholds.PassRateMargin
 		allowedFrom := c.claimAllowedMillis(eval.at.log, eval.env.Metadata.SNRScore, margin)
 		eval.out.Agent.EnoughFrom = outcome.Time(allowedFrom)
 	}
@@ -229,7 +233,7 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	return nil
 }
 
-// measured reports whether a proof counts toward the agent's measured SNR, and with which value. An accepted
+// measured reports whether a proof counts toward the agent's pass rate, and with which value. An accepted
 // transition counts as 1, unless it leads to failed. A denial because a score is below its minimum counts as 0. Other
 // denials can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
 // agent could improve its record with them for free.
@@ -501,9 +505,9 @@ func (m *Machine) checkClaims(eval *evaluation) error {
 
 	if eval.conduct != nil {
 		thresholds := &m.constitution.Thresholds
-		supported := eval.conduct.claimMax(eval.at.log, thresholds.MeasuredSNRMargin, thresholds.MeasuredAfter)
+		supported := eval.conduct.claimMax(eval.at.log, thresholds.PassRateMargin, thresholds.PassRateAfter)
 		if eval.env.Metadata.SNRScore > supported+claimTolerance {
-			return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonSNRMeasured}
+			return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonPassRate}
 		}
 	}
 

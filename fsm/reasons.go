@@ -18,7 +18,7 @@ import (
 const (
 	reasonIhsan          = "ihsan-below-min"
 	reasonSNR            = "snr-below-min"
-	reasonSNRMeasured    = "snr-above-measured"
+	reasonPassRate       = "snr-above-pass-rate"
 	reasonPolicy         = "policy-hash-differs"
 	reasonOperatorsOnly  = "operators-only"
 	reasonOperatorsFew   = "operators-too-few"
@@ -160,7 +160,7 @@ var sentences = map[string]string{
 		"amounts, or a rule needs a request for it; have this call approved.",
 	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
 	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
-		"A rule that denies has no exceptions.",
+		"A rule that denies has no exceptions, and one about outside targets needs an approval for each call.",
 	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
 	reasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
 		"true, can approve a call or report an injection.",

@@ -216,13 +216,13 @@ func FuzzParseEntry(f *testing.F) {
 			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1},
 		},
 		Agent: &outcome.AgentStatus{
-			Outcomes:    3,
-			MeasuredSNR: 0.9,
-			ClaimMax:    1,
-			EnoughFrom:  outcome.Time(start),
-			Reputation:  0.7,
-			Breaker:     outcome.Probation,
-			Until:       outcome.Time(start),
+			Outcomes:   3,
+			PassRate:   0.9,
+			ClaimMax:   1,
+			EnoughFrom: outcome.Time(start),
+			Reputation: 0.7,
+			Breaker:    outcome.Probation,
+			Until:      outcome.Time(start),
 		},
 	}}
 	f.Add(e.AppendCanonical(nil))

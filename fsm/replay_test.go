@@ -174,7 +174,7 @@ func (w *workload) mend() {
 // derives everything again from the ledger alone.
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 	fed := fsmtest.New(1, 3, func(d *federation.Document) {
-		d.Constitution.Thresholds.MeasuredAfter = 5
+		d.Constitution.Thresholds.PassRateAfter = 5
 		d.Constitution.Breaker.After = 4
 		d.Constitution.Breaker.MuteAfter = 2
 		d.Constitution.Breaker.ThrottleBelow = 0.3

@@ -84,7 +84,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	}
 
 	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice") })
-	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.MeasuredSNR > 0.6 {
+	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.PassRate > 0.6 {
 		t.Errorf("agent %+v, %v", record, err)
 	}
 

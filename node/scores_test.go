@@ -58,7 +58,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 		}
 
 		add("bizra_snr_claimed", "", proof.Metadata.SNRScore)
-		add("bizra_snr_measured", "", r.Agent.MeasuredSNR)
+		add("bizra_agent_pass_rate", "", r.Agent.PassRate)
 		if r.Fate != nil {
 			add("bizra_fate_composite", "", r.Fate.Composite)
 			add("bizra_fate_score", "fidelity", r.Fate.Scores.Fidelity)

@@ -317,7 +317,7 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 
 	// The limit is rounded down, because a claim above it would be denied.
 	claimMax := math.Floor(agent.ClaimMax*1e4) / 1e4
-	fmt.Fprintf(w, "measured SNR\t%.4f; may claim up to %.4f\n", agent.MeasuredSNR, claimMax)
+	fmt.Fprintf(w, "pass rate\t%.4f; may claim up to %.4f\n", agent.PassRate, claimMax)
 	fmt.Fprintf(w, "NTU\tbelief %.4f, entropy %.4f, potential %.4f over the last %d outcomes\n",
 		agent.NTU.Belief, agent.NTU.Entropy, agent.NTU.Potential, agent.Observed)
 	fmt.Fprintf(w, "reputation\t%.4f\n", agent.Reputation)

@@ -271,7 +271,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
 	}
 
 	printer.noteMissing(cmd, chosen, opts.nodeOption())
-	opts.noteSessionSNR(cmd, from, query.Session)
+	opts.noteWasted(cmd, from, query.Session)
 	if more && !asJSON(cmd) {
 		note(cmd, "These are the newest %d; `-n 0` shows all.", opts.limit)
 	}
@@ -296,14 +296,14 @@ func (opts *clientOptions) addCommands(cmd *cobra.Command, from calls, list []cl
 	}
 }
 
-func (opts *logOptions) noteSessionSNR(cmd *cobra.Command, from calls, session string) {
+func (opts *logOptions) noteWasted(cmd *cobra.Command, from calls, session string) {
 	if session == "" || asJSON(cmd) {
 		return
 	}
 	if c, err := opts.regionOf(cmd, from); err == nil {
 		defer c.Close()
-		if t := traceOf(cmd, c, session); t.SNR != nil {
-			note(cmd, "%s", describe.SessionSNR(t))
+		if wasted := describe.Wasted(traceOf(cmd, c, session)); wasted != "" {
+			note(cmd, "%s", wasted)
 		}
 	}
 }

@@ -249,6 +249,9 @@ func (s *shownCall) writeTo(w io.Writer) {
 		line(name, "%s%s", describe.Does(e), source)
 	}
 
+	if s.Targets.Rated() {
+		line("snr", "%v (measured on the agent's machine)", s.Targets)
+	}
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)
 	line("decision", "%s", callOutcome(s.Call))

@@ -112,6 +112,7 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 		break
 	}
 
+	writeRating(e, line)
 	line("  finality", finalityOf(receipt))
 	line("  digest", receipt.Digest)
 }
@@ -136,6 +137,18 @@ func subject(env *pci.Envelope) string {
 		return env.Payload.Action + " of child " + child.String()
 	}
 	return env.Payload.Action
+}
+
+// writeRating shows the measured SNR of a call with targets, and the scores that explain why it is held.
+func writeRating(e *client.Entry, line func(head, text string)) {
+	if e.Receipt.Targets == nil {
+		return
+	}
+
+	line("  snr", "measured "+e.Receipt.Targets.String())
+	if e.Receipt.Fate != nil && client.GateOf(e.Receipt) == client.GateRules {
+		line("  FATE", describe.Found(e, client.GateFATE).String())
+	}
 }
 
 // entryOf returns the parts of a proof that the gates judge.

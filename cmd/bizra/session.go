@@ -62,7 +62,7 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 	}
 
 	trace := traceOf(cmd, region, session.ID)
-	shown := &shownSession{Session: session, SNR: trace.SNR, Steps: []shownStep{}, trace: trace}
+	shown := &shownSession{Session: session, Steps: []shownStep{}, trace: trace}
 	err = eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)
 		shown.Steps = append(shown.Steps, opts.withOperations(cmd, region, page)...)
@@ -113,7 +113,6 @@ type shownStep struct {
 
 type shownSession struct {
 	*client.Session
-	SNR   *float64    `json:"session_snr,omitempty"`
 	Steps []shownStep `json:"steps"`
 	Next  *int64      `json:"next,omitempty"` // the --from of the next page
 
@@ -154,8 +153,8 @@ func printSession(w io.Writer, session *shownSession) {
 		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n",
 			u.Belief, u.Entropy, u.Potential, session.Failed)
 	}
-	if session.SNR != nil {
-		fmt.Fprintln(w, describe.SessionSNR(session.trace))
+	if wasted := describe.Wasted(session.trace); wasted != "" {
+		fmt.Fprintln(w, wasted)
 	}
 	if len(session.Tips) == 0 {
 		fmt.Fprintf(w, "ended: the last step is %s, %s\n", session.Last.Head, session.Last.State)

@@ -131,7 +131,7 @@ func (opts *scoreOptions) addScoreFlags(cmd *cobra.Command) {
 		"Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
 	restrict(cmd, "ihsan", &opts.ihsan, rule, isScore)
 	cmd.Flags().Float64Var(&opts.snr, "snr", client.SNRScoreDefault,
-		"SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
+		"claimed SNR: what the agent says of its own work, from 0 to 1")
 	restrict(cmd, "snr", &opts.snr, rule, isScore)
 }
 

@@ -260,8 +260,8 @@ func (f *forger) outcomes() {
 		`"ntu":null`,
 		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`,
-		`"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
-			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
+		`"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"origin":"outside","what":"money","where":"remote","whole":false},` +
+			`"rule":"payment"},"targets":{"measured_snr":0.5,"noise":1,"signal":1},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
 	}
 
 	for _, c := range [][]string{
@@ -273,6 +273,9 @@ func (f *forger) outcomes() {
 		slices.Concat([]string{"0 for false", "entry"}, full, []string{`"passed":false`, `"passed":0`}),
 		slices.Concat([]string{"an unknown tier", "entry"}, full, []string{`"nano"`, `"giga"`}),
 		slices.Concat([]string{"an unknown effect", "entry"}, full, []string{`"send"`, `"sing"`}),
+		slices.Concat([]string{"an unknown origin", "entry"}, full, []string{`"outside"`, `"inside"`}),
+		slices.Concat([]string{"an empty origin", "entry"}, full, []string{`"outside"`, `""`}),
+		slices.Concat([]string{"targets without their SNR", "entry"}, full, []string{`"measured_snr":0.5,`, ""}),
 		slices.Concat([]string{"labels out of order", "entry"}, full, []string{`"large"`, `"small"`}),
 		slices.Concat([]string{"a label twice", "entry"}, full, []string{`"large"`, `"production"`}),
 		slices.Concat([]string{"a request that expires at 0", "entry"}, full, []string{`"rule":`, `"expires":0,"rule":`}),
@@ -290,7 +293,7 @@ func (f *forger) outcomes() {
 		append([]string{"an entry of a state version", ""}, kind("version", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of a state version with an envelope", "entry"}, kind("version", `"program":"1.0","state_version":5`)[2:]...),
 		append([]string{"the outcome of another kind", "entry"}, kind("genesis", `"program":"1.0","state_version":5`)...),
-		append([]string{"an entry of a breaker", ""}, kind("breaker", `"agent_id":"alice","bad":6,"belief":0.1,"fresh":6,"from":"clear","measured_snr":0.5,"outcomes":12,"reputation":0.1,"to":"muted","until":1`)...),
+		append([]string{"an entry of a breaker", ""}, kind("breaker", `"agent_id":"alice","bad":6,"belief":0.1,"fresh":6,"from":"clear","outcomes":12,"pass_rate":0.5,"reputation":0.1,"to":"muted","until":1`)...),
 		append([]string{"an entry of an epoch", ""}, kind("epoch", `"cap_micro":0,"declared_micro":0,"each_micro":0,"epochs":1,"floor_micro":0,"gini_after_ppm":0,"gini_before_ppm":0,"holders":0,`+
 			`"lapsed":0,"lifted":0,"lowered":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
 		append([]string{"an entry of a vote", ""}, kind("document", step)...),

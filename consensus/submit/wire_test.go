@@ -114,12 +114,12 @@ func TestLargestResponseFits(t *testing.T) {
 			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60},
 		},
 		Agent: &outcome.AgentStatus{
-			Outcomes:    1 << 60,
-			MeasuredSNR: 0.1,
-			ClaimMax:    0.1,
-			EnoughFrom:  1 << 60,
-			Reputation:  0.1,
-			Until:       1 << 60,
+			Outcomes:   1 << 60,
+			PassRate:   0.1,
+			ClaimMax:   0.1,
+			EnoughFrom: 1 << 60,
+			Reputation: 0.1,
+			Until:      1 << 60,
 		},
 	}
 

@@ -284,14 +284,15 @@ func governance() board {
 			},
 			{
 				title: "SNR, claimed and measured",
-				question: "Do agents claim more than their outcomes show? These are averages over the same proofs. " +
-					"`bizra agent show ID` gives the measured SNR of one agent.",
+				question: "Does outside text steer calls? Then the measured SNR falls. The claimed SNR is what " +
+					"agents say, and their pass rate limits it.",
 				unit:   units.Short,
 				score:  true,
 				limits: below(0.85),
 				queries: []query{
 					{average("bizra_snr_claimed", "region"), "{{region}} claimed"},
 					{average("bizra_snr_measured", "region"), "{{region}} measured"},
+					{average("bizra_agent_pass_rate", "region"), "{{region}} pass rate"},
 				},
 			},
 			{

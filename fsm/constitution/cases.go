@@ -213,7 +213,7 @@ func (m *mapping) effects() []effect.Effect {
 	var effects []effect.Effect
 	for i, n := range m.r.sequence(m.get("effects"), m.field("effects"), effect.Max) {
 		at := fmt.Sprintf("%s[%d]", m.field("effects"), i)
-		e := m.r.mapping(n, at, "does", "what", "where", "labels", "whole", "lost")
+		e := m.r.mapping(n, at, "does", "what", "where", "labels", "whole", "lost", "origin")
 		if e == nil {
 			continue
 		}
@@ -228,6 +228,7 @@ func (m *mapping) effects() []effect.Effect {
 
 		e.bool("whole", &one.Whole)
 		e.bool("lost", &one.Lost)
+		e.text("origin", (*string)(&one.Origin), NameBytesMax)
 		if err := one.Validate(); err != nil {
 			m.r.fault(n, e.path, "%v", err)
 		}

@@ -14,8 +14,8 @@ thresholds:
   fate_min: 0.95                # least composite of the four scores
   timestamp_window_ms: 120000   # largest difference between a proof's timestamp and the leader's clock
   nonce_window_ms: 300000       # how long a nonce is remembered: more than twice the window above
-  measured_snr_margin: 0.10     # how far a claimed snr_score may exceed the measured one,
-  measured_after: 20            # after this many outcomes of the agent
+  pass_rate_margin: 0.10        # how far a claimed snr_score may exceed the agent's pass rate,
+  pass_rate_after: 20           # after this many outcomes of the agent
 
 # What an agent may add to the ledger, which is kept for ever. Proofs beyond a limit are turned away and
 # leave no trace. Minutes and days are of log time. Operators have no quota.
@@ -70,6 +70,7 @@ labels:
 #          unknown (a program or tool whose effects are not known)
 #   where  project, temporary, cache, home, system, local (a service on this machine), remote, unknown
 #   whole  all of it, not a part            lost  neither git nor a build can restore it
+#   origin outside, if an address or a name in the call comes from outside text (docs/guides/snr.md)
 # A rule can also select by `who` and `tool`, and have a condition, a limit and approvers: see docs/guides/constitution.md.
 # One effect must match all fields of a rule. A field names one value or a list of which any matches.
 # The strictest matching rule decides; a call that none matches is allowed. `deny` is final; `ask`
@@ -78,6 +79,11 @@ labels:
 # No rule here matches unknown effects or a plain change of a remote service. To be asked about them, add
 # `ask: {what: unknown}` or `ask: {does: write, what: [service, history], where: remote}`.
 rules:
+  # Outside text. Agents that fill in web forms would be asked in nearly every run, so operators can exempt them.
+  - name: outside-target
+    ask: {origin: outside, unless_who: "team:web-forms"}
+    message: Acts on an address or a name that did not come from the person. A person must agree.
+
   # Files
   - name: home-or-system
     deny: {does: delete, what: [files, source, system], where: [home, system, remote, project], whole: true}

@@ -74,8 +74,8 @@ type Thresholds struct {
 	IhsanMin, SNRMin, FateMin float64 // in [0,1]
 	TimestampWindowMillis     int64   // how far a proof's timestamp may be from the leader's clock, in both directions
 	NonceWindowMillis         int64   // how long a nonce is remembered, in log time
-	MeasuredSNRMargin         float64 // in [0,1]: how far a claimed SNR may be above the measured one
-	MeasuredAfter             int64   // number of an agent's outcomes from which the measured SNR limits its claims
+	PassRateMargin            float64 // in [0,1]: how far a claimed SNR may be above the agent's pass rate
+	PassRateAfter             int64   // number of an agent's outcomes from which the pass rate limits its claims
 }
 
 // Limits says who may send proofs, and how many.
@@ -93,7 +93,7 @@ type Limits struct {
 }
 
 // Breaker says when an agent with a bad reputation is throttled or muted, and when it may act again. A reputation is in
-// [0,1]: the belief of the agent's NTU over its outcomes times its measured SNR.
+// [0,1]: the belief of the agent's NTU over its outcomes times its pass rate.
 type Breaker struct {
 	After              int64   // number of an agent's outcomes before its breaker can act
 	ThrottleBelow      float64 // reputation below which a clear agent is throttled
@@ -128,7 +128,7 @@ func withDefaults() Constitution {
 	return Constitution{
 		Thresholds: Thresholds{
 			IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
-			NonceWindowMillis: 300_000, MeasuredSNRMargin: 0.10, MeasuredAfter: 20,
+			NonceWindowMillis: 300_000, PassRateMargin: 0.10, PassRateAfter: 20,
 		},
 		Limits: Limits{
 			RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
@@ -221,9 +221,9 @@ func (l *Limits) fields(m *pci.Fields) {
 func (t *Thresholds) fields(m *pci.Fields) {
 	m.Float("fate_min", &t.FateMin)
 	m.Float("ihsan_min", &t.IhsanMin)
-	m.Int("measured_after", &t.MeasuredAfter)
-	m.Float("measured_snr_margin", &t.MeasuredSNRMargin)
 	m.Int("nonce_window_ms", &t.NonceWindowMillis)
+	m.Int("pass_rate_after", &t.PassRateAfter)
+	m.Float("pass_rate_margin", &t.PassRateMargin)
 	m.Float("snr_min", &t.SNRMin)
 	m.Int("timestamp_window_ms", &t.TimestampWindowMillis)
 }
@@ -250,6 +250,7 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 		writeValues(fields, "does", effect.Strings(rule.Match.Does))
 		writeValues(fields, "label", rule.Match.Label)
 		writeFlag(fields, "lost", rule.Match.Lost)
+		writeText(fields, "origin", string(rule.Match.Origin))
 		writeValues(fields, "tool", rule.Match.Tool)
 		writeValues(fields, "unless_tool", rule.Match.UnlessTool)
 		writeValues(fields, "unless_who", rule.Match.UnlessWho)

@@ -28,7 +28,7 @@ func TestDefault(t *testing.T) {
 
 	want := constitution.Thresholds{
 		IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000, NonceWindowMillis: 300_000,
-		MeasuredSNRMargin: 0.10, MeasuredAfter: 20,
+		PassRateMargin: 0.10, PassRateAfter: 20,
 	}
 	if c.Thresholds != want {
 		t.Errorf("thresholds %+v", c.Thresholds)
@@ -101,7 +101,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		`"composite":{"rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
-		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"measured_after":20,"measured_snr_margin":0.1,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
+		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"pass_rate_after":20,"pass_rate_margin":0.1,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
 
 	if got := string(c.Canonical()); got != canonical {
 		t.Errorf("canonical form\n%s\nwant\n%s", got, canonical)
@@ -299,8 +299,8 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				FateMin:               rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
 				TimestampWindowMillis: window,
 				NonceWindowMillis:     2*window + 1,
-				MeasuredSNRMargin:     score.Draw(rt, "margin"),
-				MeasuredAfter:         rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
+				PassRateMargin:        score.Draw(rt, "margin"),
+				PassRateAfter:         rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
 			},
 			Limits: constitution.Limits{
 				RefusalsPerMinute:        rapid.Int64Range(1, 1_000_000).Draw(rt, "refusals"),

@@ -186,7 +186,7 @@ func (r *reader) knowsVersion(root *node) bool {
 
 func (r *reader) readThresholds(n *node, t *Thresholds) {
 	m := r.mapping(n, "thresholds", "ihsan_min", "snr_min", "fate_min", "timestamp_window_ms", "nonce_window_ms",
-		"measured_snr_margin", "measured_after")
+		"pass_rate_margin", "pass_rate_after")
 	if m == nil {
 		return
 	}
@@ -200,8 +200,8 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 
 	m.int("timestamp_window_ms", &t.TimestampWindowMillis, 1_000, TimestampWindowMillisMax)
 	m.int("nonce_window_ms", &t.NonceWindowMillis, 1_000, 24*3_600_000)
-	m.float("measured_snr_margin", &t.MeasuredSNRMargin, 1)
-	m.int("measured_after", &t.MeasuredAfter, 0, countMax)
+	m.float("pass_rate_margin", &t.PassRateMargin, 1)
+	m.int("pass_rate_after", &t.PassRateAfter, 0, countMax)
 
 	// Otherwise a proof could be replayed after its nonce is forgotten, while its timestamp is still valid.
 	if t.NonceWindowMillis <= 2*t.TimestampWindowMillis {

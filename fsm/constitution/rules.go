@@ -129,7 +129,7 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 	}
 
 	match := m.r.mapping(n, m.field(string(rule.Decision)),
-		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost")
+		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
 	if match == nil {
 		return
 	}
@@ -157,6 +157,7 @@ func (m *mapping) selectors() effect.Match {
 		Where:      typed[effect.Place](m.texts("where", LabelsMax, NameBytesMax)),
 		Label:      m.texts("label", LabelsMax, NameBytesMax),
 	}
+	m.text("origin", (*string)(&match.Origin), NameBytesMax)
 
 	// Each list is validated alone, so that a problem points to its own line.
 	for _, list := range []struct {
@@ -171,6 +172,7 @@ func (m *mapping) selectors() effect.Match {
 		{"what", effect.Match{What: match.What}},
 		{"where", effect.Match{Where: match.Where}},
 		{"label", effect.Match{Label: match.Label}},
+		{"origin", effect.Match{Origin: match.Origin}},
 	} {
 		if err := list.alone.Validate(); err != nil {
 			m.r.fault(m.get(list.name), m.path, "%v", err)

@@ -28,6 +28,8 @@ type Effect struct {
 	Whole bool  `json:"whole,omitempty"` // all of it, not a part
 	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
 
+	Origin Origin `json:"origin,omitempty"` // "outside" if a target of the call is noise; see [Targets]
+
 	// Labels come from the constitution's patterns, such as "production".
 	Labels Labels `json:"labels,omitempty"`
 }
@@ -47,6 +49,11 @@ func (e Effect) String() string {
 	if e == (Effect{}) {
 		return "make this call"
 	}
+	if e.Origin == Outside {
+		e.Origin = ""
+		return e.String() + " (target from outside text)"
+	}
+
 	if e.Labels == "" {
 		return e.phrase()
 	}
@@ -160,6 +167,9 @@ func (e Effect) Validate() error {
 	if err := validateField("where", places[:], e.Where); err != nil {
 		return err
 	}
+	if err := e.Origin.validate(); err != nil {
+		return err
+	}
 
 	labels := e.Labels.Names()
 	if len(labels) > LabelsMax {
@@ -171,7 +181,8 @@ func (e Effect) Validate() error {
 // Compare defines the order in which [Normalize] sorts effects.
 func Compare(a, b Effect) int {
 	return cmp.Or(cmp.Compare(a.Does, b.Does), cmp.Compare(a.What, b.What), cmp.Compare(a.Where, b.Where),
-		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Labels, b.Labels))
+		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Origin, b.Origin),
+		cmp.Compare(a.Labels, b.Labels))
 }
 
 // BySeverity orders effects for people, most severe first: deletions, then data that is sent, written, run and read.
@@ -222,6 +233,9 @@ func (e Effect) Fields() map[string]any {
 	if e.Lost {
 		m["lost"] = true
 	}
+	if e.Origin != "" {
+		m["origin"] = string(e.Origin)
+	}
 	if e.Labels != "" {
 		m["labels"] = e.Labels.Names()
 	}
@@ -245,7 +259,7 @@ func ReadList(o *pci.Object) []Effect {
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
 			o.Fault("field effects: element %d is out of order or repeated: "+
-				"sort by does, what, where, whole, lost, labels", i)
+				"sort by does, what, where, whole, lost, origin, labels", i)
 		}
 		effects = append(effects, e)
 	}
@@ -261,6 +275,7 @@ func readOne(o *pci.Object) Effect {
 	}
 	e.Whole = o.Has("whole") && o.Bool("whole")
 	e.Lost = o.Has("lost") && o.Bool("lost")
+	e.Origin = Origin(o.OptionalText("origin", 16))
 
 	if o.Has("labels") {
 		labels, err := ParseLabels(o.Texts("labels", LabelsMax, LabelBytesMax))

@@ -91,11 +91,12 @@ type Match struct {
 	Where       []Place
 	Label       []string
 	Whole, Lost bool
+	Origin      Origin `json:",omitempty"`
 }
 
 // NamesEffects reports whether m selects by effects.
 func (m *Match) NamesEffects() bool {
-	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost
+	return len(m.Does)+len(m.What)+len(m.Where)+len(m.Label) > 0 || m.Whole || m.Lost || m.Origin != ""
 }
 
 // selectsAgent is true for an unknown agent, which could be anybody.
@@ -145,6 +146,9 @@ func (m *Match) selectsEffect(e *Effect, labels []string) bool {
 	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
 		return false
 	}
+	if m.Origin != "" && m.Origin != e.Origin {
+		return false
+	}
 	if !selects(m.Does, e.Does) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
 		return false
 	}
@@ -182,6 +186,7 @@ func (m *Match) Validate() error {
 		validateField("does", verbs[:], m.Does...),
 		validateField("what", things[:], m.What...),
 		validateField("where", places[:], m.Where...),
+		m.Origin.validate(),
 		validateEach(m.Label, validateLabel),
 		validateEach(slices.Concat(m.Who, m.UnlessWho), validateWho),
 		validateEach(slices.Concat(m.Tool, m.UnlessTool), validatePattern),

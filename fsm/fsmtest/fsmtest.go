@@ -103,11 +103,11 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 // Open lets unknown agents register with their first proof.
 func Open(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 
-// Lenient switches off the breaker, the measured SNR and the quotas, so that agents can make any number of refused
+// Lenient switches off the breaker, the pass rate and the quotas, so that agents can make any number of refused
 // claims.
 func Lenient(d *federation.Document) {
 	Unlimited(d)
-	d.Constitution.Thresholds.MeasuredSNRMargin = 1
+	d.Constitution.Thresholds.PassRateMargin = 1
 	d.Constitution.Breaker.ThrottleBelow = 0
 	d.Constitution.Breaker.MuteBelow = 0
 }

@@ -5,7 +5,7 @@
 // reason against the proof, not only the first one.
 //
 // It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a
-// replay, the agent's role, the session's state, the measured SNR, an approval or the budget.
+// replay, the agent's role, the session's state, the pass rate, an approval or the budget.
 package gate
 
 import (

@@ -36,6 +36,12 @@ func (r *RuleDecision) Because() string {
 	return ""
 }
 
+// Rating is the measured SNR of a call, with the counts from which the region computed it.
+type Rating struct {
+	effect.Targets
+	MeasuredSNR float64 `json:"measured_snr"` // it explains a rule's decision, and decides nothing
+}
+
 // Excess says how a call exceeds the limit of a rule. Amounts are in millionths, and a call counts a million.
 type Excess struct {
 	Sum    string `json:"sum,omitempty"`   // the argument that is added up; missing if calls are counted
@@ -83,12 +89,12 @@ type BudgetOver struct {
 
 // AgentStatus summarizes how an agent's proofs ended, and what it may do now.
 type AgentStatus struct {
-	Outcomes    int64        `json:"outcomes"`     // proofs that counted toward the measured SNR
-	MeasuredSNR float64      `json:"measured_snr"` // exponential moving average of these outcomes
-	ClaimMax    float64      `json:"claim_max"`    // the highest snr_score that it may claim
-	Reputation  float64      `json:"reputation"`
-	Breaker     BreakerState `json:"breaker"`               // clear, throttled, muted or probation
-	EnoughFrom  Time         `json:"enough_from,omitempty"` // when the agent may make the claim that was refused
+	Outcomes   int64        `json:"outcomes"`  // proofs that counted toward the pass rate
+	PassRate   float64      `json:"pass_rate"` // exponential moving average of these outcomes
+	ClaimMax   float64      `json:"claim_max"` // the highest snr_score that it may claim
+	Reputation float64      `json:"reputation"`
+	Breaker    BreakerState `json:"breaker"`               // clear, throttled, muted or probation
+	EnoughFrom Time         `json:"enough_from,omitempty"` // when the agent may make the claim that was refused
 	// when its proofs are accepted again, after a mute, a throttled minute or an exhausted quota
 	Until Time `json:"until,omitempty"`
 }

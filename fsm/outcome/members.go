@@ -48,18 +48,25 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	pci.Nullable(fields, "ruling", &p.Ruling, (*RuleDecision).fields)
 	fields.Text("session", &p.Session, session.IDBytesMax)
 	fields.Text("state", &p.State, nameMax)
+	pci.Optional(fields, "targets", &p.Targets, (*Rating).fields)
 	if len(p.Trials) > 0 || fields.Has("trials") {
 		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
 	}
 	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
 }
 
+func (r *Rating) fields(m *pci.Fields) {
+	m.Float("measured_snr", &r.MeasuredSNR)
+	m.Int("noise", &r.Noise)
+	m.Int("signal", &r.Signal)
+}
+
 func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
 	m.Float("claim_max", &s.ClaimMax)
 	m.Int("enough_at", (*int64)(&s.EnoughFrom))
-	m.Float("measured_snr", &s.MeasuredSNR)
 	m.Int("outcomes", &s.Outcomes)
+	m.Float("pass_rate", &s.PassRate)
 	m.Float("reputation", &s.Reputation)
 	m.Int("until", (*int64)(&s.Until))
 }
@@ -159,11 +166,15 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 	m.Text("rule", &r.Rule, ruleBytesMax)
 }
 
-// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field.
+// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field but an
+// empty origin.
 func EffectFields(e *effect.Effect, m *pci.Fields) {
 	m.Text("does", (*string)(&e.Does), nameMax)
 	labelsField(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
+	if e.Origin != "" || m.Has("origin") {
+		m.Text("origin", (*string)(&e.Origin), nameMax)
+	}
 	m.Text("what", (*string)(&e.What), nameMax)
 	m.Text("where", (*string)(&e.Where), nameMax)
 	m.Bool("whole", &e.Whole)

@@ -101,6 +101,8 @@ type Details struct {
 	// the constitution's rule that matched the step
 	Ruling *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
 	Fate   *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
+	// the measured SNR of a call that has targets
+	Targets *Rating `json:"targets,omitempty" cbor:"31,keyasint,omitempty"`
 	// the rules on trial that would have denied the step, or asked
 	Trials []string `json:"trials,omitempty" cbor:"30,keyasint,omitempty"`
 	// remaining budget of the new node, or the budget that was exceeded

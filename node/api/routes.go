@@ -188,7 +188,7 @@ func (s *Server) sessionRoutes() []route {
 			consistency()).
 			or(http.StatusNotFound).showing(),
 		get(access.Agent, "/v1/sessions/{id}/trace",
-			"Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
+			"Get a session's belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
 			session,
 			number(beforeParam, "Index of the entry at which a page of the graph begins",
 				numberMax)).
@@ -262,7 +262,7 @@ func (s *Server) activityRoutes() []route {
 		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/scores", "Average the FATE scores, belief and SNR of accepted calls by time",
+		get(access.Reader, "/v1/activity/scores", "Average FATE, belief and pass rate of accepted calls by time",
 			averageScores{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(access.Reader, "/v1/activity/models",

@@ -100,7 +100,7 @@ func (t *tally) Meaning() string {
 	switch t.Name {
 	case "fate-below-min":
 		return "The FATE composite of the step was below the threshold."
-	case "snr-above-measured":
+	case "snr-above-pass-rate":
 		return "The agent claimed a higher SNR than its record supports."
 	case "budget-exceeded":
 		return "The step used more than was left of its budget."
@@ -246,7 +246,7 @@ func scoresOf(hours []client.AverageScores) []score {
 		{Name: "FATE transparency", Detail: "the step has an input and a description"},
 		{Name: "FATE ethics", Detail: "the agent’s own claim; a hook sends a constant", Claim: true},
 		{Name: "NTU belief", Detail: "from the claims; not a rate of success", Claim: true},
-		{Name: "Measured SNR", Detail: "calls that a rule denied do not lower it"},
+		{Name: "Pass rate", Detail: "calls that a rule denied do not lower it"},
 	}
 
 	var steps int64
@@ -254,7 +254,7 @@ func scoresOf(hours []client.AverageScores) []score {
 		steps += h.Steps
 		at, _ := time.Parse(time.RFC3339, h.At) // the index has formatted it
 		for i, v := range []float64{
-			h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.SNR,
+			h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.PassRate,
 		} {
 			s := &scores[i]
 			s.Value += (v - s.Value) * float64(h.Steps) / float64(max(steps, 1))

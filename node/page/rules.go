@@ -88,6 +88,7 @@ func (t *tally) Terms() (terms []string) {
 	add("what", joined(match.What))
 	add("where", joined(match.Where))
 	add("label", joined(match.Label))
+	add("origin", string(match.Origin))
 	if match.Whole {
 		add("whole", "true")
 	}

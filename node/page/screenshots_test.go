@@ -62,7 +62,7 @@ func (scoredCalls) Scores(_ context.Context, since, _ time.Time, _ time.Duration
 			Composite: 0.962 + n/500,
 			Scores:    fate.Scores{Fidelity: 0.99, Accountability: 1, Transparency: 0.98 + n/400, Ethics: 0.985},
 			Belief:    0.93 + n/150,
-			SNR:       0.96,
+			PassRate:  0.96,
 		},
 	}, nil
 }

@@ -185,8 +185,8 @@ func (h *Handler) session(req *request) (*content, error) {
 // Paged reports whether the session has entries that are not on this page.
 func (p *sessionPage) Paged() bool { return p.Before.Entries > 0 || p.Later > 0 }
 
-// NoiseText returns the sentences about the session SNR.
-func (p *sessionPage) NoiseText() string { return describe.SessionSNR(p.Trace) }
+// WastedText says how many calls brought the session no further.
+func (p *sessionPage) WastedText() string { return describe.Wasted(p.Trace) }
 
 // arrange makes the rows and their graph.
 func (p *sessionPage) arrange(entries []client.Entry) {

@@ -166,7 +166,7 @@ func TestSessionPage(t *testing.T) {
 	}
 	wantTexts(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "4 calls in 22 steps", "Session SNR 0.75: 1 of 4 calls", `"claim">20<`, "Branch “&lt;tests&gt;”",
+	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "4 calls in 22 steps", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
 		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", ", failed<", ": would delete", ">10 of ", " claimed<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)

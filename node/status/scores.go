@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
 )
@@ -11,9 +12,9 @@ import (
 // scores are the metrics of what the gates computed. Only the leader that proposed a proof records it, so the sum over
 // a region's nodes counts no proof twice, and replaying the log counts nothing.
 type scores struct {
-	dimensions                           []prometheus.Observer // of FATE, in the order of its name
-	composite, belief, claimed, measured prometheus.Histogram
-	trades                               prometheus.Counter
+	dimensions                                     []prometheus.Observer // of FATE, in the order of its name
+	composite, belief, claimed, measured, passRate prometheus.Histogram
+	trades                                         prometheus.Counter
 }
 
 func newScores(s *instrument.Set) scores {
@@ -34,7 +35,9 @@ func newScores(s *instrument.Set) scores {
 		claimed: s.Histogram("snr_claimed",
 			"The snr_score that the agent claimed in each ledger entry, on the leader.", buckets),
 		measured: s.Histogram("snr_measured",
-			"The agent's SNR as the region measured it, after each of its ledger entries, on the leader.", buckets),
+			"The measured SNR of each ledger entry whose call has targets, on the leader.", buckets),
+		passRate: s.Histogram("agent_pass_rate",
+			"The agent's pass rate after each of its ledger entries, on the leader.", buckets),
 		trades: s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
 	}
 
@@ -46,7 +49,8 @@ func newScores(s *instrument.Set) scores {
 
 // Appended records the scores of a new ledger entry.
 func (m *scores) Appended(proof *pci.Envelope, r *fsm.Receipt) {
-	if f := r.Fate; f != nil {
+	// FATE has not judged a step that waits for a person. Its scores only explain.
+	if f := r.Fate; f != nil && r.Reason != outcome.ReasonApprovalNeeded {
 		m.composite.Observe(f.Composite)
 		for i, score := range [...]float64{
 			f.Scores.Fidelity, f.Scores.Accountability, f.Scores.Transparency, f.Scores.Ethics,
@@ -58,9 +62,12 @@ func (m *scores) Appended(proof *pci.Envelope, r *fsm.Receipt) {
 	if r.NTU != nil {
 		m.belief.Observe(r.NTU.Belief)
 	}
-	if r.Agent != nil { // operators have no measured SNR, and both histograms must cover the same proofs
+	if r.Agent != nil { // operators have no pass rate, and both histograms must cover the same proofs
 		m.claimed.Observe(proof.Metadata.SNRScore)
-		m.measured.Observe(r.Agent.MeasuredSNR)
+		m.passRate.Observe(r.Agent.PassRate)
+	}
+	if r.Targets != nil {
+		m.measured.Observe(r.Targets.MeasuredSNR)
 	}
 	if r.Market != nil {
 		m.trades.Inc()

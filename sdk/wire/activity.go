@@ -69,6 +69,8 @@ type Call struct {
 	Effects []effect.Effect `json:"effects"`
 	// the effect that the rule matched; without a rule, the most severe one
 	Main *effect.Effect `json:"main,omitempty"`
+	// the counts from which its measured SNR follows
+	Targets effect.Targets `json:"targets,omitzero"`
 
 	// What the agent gave to the region's rules, beside the effects.
 	JudgedTool string           `json:"judged_tool,omitempty"` // data.tool; without one, Tool is the operation
@@ -158,15 +160,15 @@ type CallCount struct {
 }
 
 // AverageScores are averages over the transitions that a region accepted in one time step: the FATE scores, the belief
-// of the sessions, and the signal-to-noise ratio of the agents. Each is from 0 to 1. They do not rate an agent: refused
+// of the sessions, and the pass rate of the agents. Each is from 0 to 1. They do not rate an agent: refused
 // transitions are left out, and Ethics, Composite and Belief rest on what the agents claim.
 type AverageScores struct {
 	At        string  `json:"at"` // start of the time step
 	Steps     int64   `json:"steps"`
 	Composite float64 `json:"composite"`
 	fate.Scores
-	Belief float64 `json:"belief"`
-	SNR    float64 `json:"snr"`
+	Belief   float64 `json:"belief"`
+	PassRate float64 `json:"pass_rate"`
 }
 
 // ActivityQuery selects calls. A zero field does not restrict the result.

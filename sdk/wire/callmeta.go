@@ -50,7 +50,7 @@ type CallMeta struct {
 	// What came of the call.
 	Result       string          `json:"result,omitempty"`
 	TookMillis   int64           `json:"took_ms,omitempty"`
-	Noise        string          `json:"noise,omitempty"`
+	Wasted       string          `json:"wasted,omitempty"`
 	InputChanged bool            `json:"input_changed,omitempty"`
 	Output       json.RawMessage `json:"output,omitempty"`
 
@@ -151,8 +151,8 @@ func (m *CallMeta) setString(name, value string) {
 		m.Awaits = value
 	case "result":
 		m.Result = value
-	case "noise":
-		m.Noise = value
+	case "wasted":
+		m.Wasted = value
 	case "answer":
 		m.Answer = value
 	case "approval":

@@ -63,7 +63,7 @@ func GateOf(r *Receipt) Gate {
 		return GateProof
 	case r.Code == pci.RejectIhsanBelowMin, r.Code == pci.RejectSNRBelowMin, r.Code == pci.RejectPolicyMismatch:
 		return GateClaims
-	case r.Code == pci.RejectFateViolation && r.Fate == nil:
+	case r.Code == pci.RejectFateViolation && (r.Fate == nil || r.Reason == outcome.ReasonApprovalNeeded):
 		return GateRules
 	case r.Code == pci.RejectFateViolation:
 		return GateFATE

@@ -30,7 +30,7 @@ var errNotPacked = errors.New("decode an outcome: the string is not a packed rec
 
 // CanPack reports whether the packed form has room for everything in a receipt. It has for most accepted steps.
 func CanPack(r *Receipt) bool {
-	hasRuling := r.Ruling != nil || len(r.Trials) > 0
+	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
 	overspent := r.Budget != nil && r.Budget.Over != nil
@@ -101,7 +101,7 @@ func (p *packer) receipt(receipt *Receipt) {
 	}
 
 	if packPresence(p, &receipt.Agent) {
-		p.floats(&receipt.Agent.MeasuredSNR, &receipt.Agent.ClaimMax, &receipt.Agent.Reputation)
+		p.floats(&receipt.Agent.PassRate, &receipt.Agent.ClaimMax, &receipt.Agent.Reputation)
 		packInts(p, &receipt.Agent.Outcomes)
 		packInts(p, &receipt.Agent.EnoughFrom, &receipt.Agent.Until)
 		p.token(&receipt.Agent.Breaker)

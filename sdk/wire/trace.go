@@ -12,9 +12,6 @@ type Trace struct {
 	Before Progress     `json:"before"` // before the entry in the request
 	Total  Progress     `json:"total"`
 	Curve  []TracePoint `json:"curve"` // at most 301 samples of the whole session, evenly spaced in time
-	// SNR is the session SNR: the share of Total.Calls that is not Total.Noise. It is nil without calls. It rests on
-	// what the agents report and limits nothing, unlike an agent's measured SNR.
-	SNR *float64 `json:"session_snr,omitempty"`
 	// TokensWithheld is true if the tokens are left out. Only readers and the agents of the session's owner get them.
 	TokensWithheld bool `json:"tokens_withheld,omitempty"`
 }
@@ -32,7 +29,7 @@ type Progress struct {
 	TracePoint
 	Entries     int64   `json:"entries"`             // refused ones too
 	Calls       int64   `json:"calls,omitempty"`     // accepted transitions to computing
-	Noise       int64   `json:"noise,omitempty"`     // calls that failed, repeated an earlier one or reverted an edit
+	Wasted      int64   `json:"wasted,omitempty"`    // calls that failed, repeated an earlier one or reverted an edit
 	Rollbacks   int64   `json:"rollbacks,omitempty"` // accepted ones
 	Overspent   int64   `json:"overspent,omitempty"` // steps that the budget refused
 	Lowest      float64 `json:"lowest_belief,omitempty"`

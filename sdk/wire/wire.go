@@ -351,7 +351,7 @@ type AgentRecord struct {
 const MachinesMax = 100
 
 // claimRecovery is the factor by which the deficit of an agent's SNR shrinks each minute of log time
-// (docs/reference/governance.md, measured SNR).
+// (docs/reference/governance.md, pass rate).
 const claimRecovery = 0.95
 
 // ClaimAt returns the highest snr_score that the agent may claim at a time, if it submits nothing until then. The limit
@@ -364,8 +364,8 @@ func (a *AgentRecord) ClaimAt(now time.Time) float64 {
 	// While log time is ahead of the clock, it runs at half speed.
 	passed := max(now.Sub(at), (now.Sub(at)+time.Duration(a.AheadMillis)*time.Millisecond)/2)
 	minutes := max(math.Floor(passed.Minutes()), 0)
-	deficit := (1 - a.MeasuredSNR) * math.Pow(claimRecovery, minutes)
-	return min(1, a.ClaimMax+(1-a.MeasuredSNR)-deficit)
+	deficit := (1 - a.PassRate) * math.Pow(claimRecovery, minutes)
+	return min(1, a.ClaimMax+(1-a.PassRate)-deficit)
 }
 
 // BreakerCounts are the numbers of agents that a circuit breaker limits.

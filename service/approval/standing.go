@@ -60,6 +60,10 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("the rule %s needs a signature of the team %s for each call: approve without --always",
 			asking.Name, team)
 	}
+	if asking.AsksEachTime() {
+		return nil, fmt.Errorf("a standing approval of the rule %s would cover whatever a stranger names later: "+
+			"approve without --always, or let an operator exempt the agent with `bizra agent teams`", asking.Name)
+	}
 	if project == "" {
 		return nil, errors.New("a standing approval is for a project, but the call names no folder that exists: " +
 			"approve it without --always")

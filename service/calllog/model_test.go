@@ -63,7 +63,7 @@ func TestModelCallsAreListed(t *testing.T) {
 			t.Errorf("the bundle lacks %q: %s", part, data)
 		}
 	}
-	if trace := must(region.Trace(ctx, call.Session, *call.Entry)); trace.SNR != nil || trace.Total.Noise != 0 {
+	if trace := must(region.Trace(ctx, call.Session, *call.Entry)); trace.Total.Calls != 0 || trace.Total.Wasted != 0 {
 		t.Errorf("an interrupted answer counts for the session's SNR: %+v", trace.Total)
 	}
 	if same, differ, err := l.Compare(ctx); same != 2 || len(differ) > 0 || err != nil {

@@ -118,7 +118,7 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 	}
 
 	turn := tx.Turn(call.Session)
-	line.Noise = report.seen.addTo(turn)
+	line.Wasted = report.seen.addTo(turn)
 	line.Millis = pending.millis()
 	line.Approval = pending.Data.Approval
 	if report.seen.failed {

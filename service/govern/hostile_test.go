@@ -240,11 +240,11 @@ func FuzzEvent(f *testing.F) {
 		}
 
 		pending := h.newPendingCall(&attempt{call: c, ruled: j, line: r})
-		noise := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
+		wasted := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
 
 		// These two panic if they cannot encode a step.
 		pending.denied()
-		pending.results(c.Event, &store.LogLine{Result: store.ResultFailed, Noise: noise}, h.record(c.Tool, e.Response, false))
+		pending.results(c.Event, &store.LogLine{Result: store.ResultFailed, Wasted: wasted}, h.record(c.Tool, e.Response, false))
 	})
 }
 

@@ -17,14 +17,14 @@ import (
 	"github.com/bizra/bizra/service/store"
 )
 
-// The monitor finds the calls of a turn that were noise. It records and warns, and never decides about a call.
+// The monitor finds the calls of a turn that were wasted. It records and warns, and never decides about a call.
 
-// Kinds of noise that an integration does not report. They are the values of [store.LogLine.Noise] and of meta.noise in
+// Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted in
 // a proof.
 const (
-	noiseRed      = "red output" // a check failed, although its command reported no failure
-	noiseRepeated = "repeated"   // an earlier call had the same input and the same result
-	noiseReverted = "reverted"   // an edit undoes an earlier one
+	wastedRed      = "red output" // a check failed, although its command reported no failure
+	wastedRepeated = "repeated"   // an earlier call had the same input and the same result
+	wastedReverted = "reverted"   // an edit undoes an earlier one
 )
 
 const (
@@ -183,15 +183,15 @@ func mark(output []byte, texts ...string) []byte {
 	return h.Sum(nil)[:markBytes]
 }
 
-// addTo adds the call to a turn, and returns which kind of noise it is, or "".
-func (o observation) addTo(turn *store.Turn) (noise string) {
+// addTo adds the call to a turn, and returns which kind of waste it is, or "".
+func (o observation) addTo(turn *store.Turn) (wasted string) {
 	switch {
 	case o.red:
-		noise = noiseRed
+		wasted = wastedRed
 	case o.undo != nil && bytes.Contains(turn.Marks, o.undo):
-		noise = noiseReverted
+		wasted = wastedReverted
 	case bytes.Contains(turn.Marks, o.call):
-		noise = noiseRepeated
+		wasted = wastedRepeated
 	}
 
 	if !bytes.HasSuffix(turn.Marks, o.call) {
@@ -201,7 +201,7 @@ func (o observation) addTo(turn *store.Turn) (noise string) {
 	turn.Same++
 	turn.Marks = slices.Concat(turn.Marks, o.edit, o.call)
 	turn.Marks = turn.Marks[max(len(turn.Marks)-marksMax*markBytes, 0):]
-	return noise
+	return wasted
 }
 
 // loopWarning returns a warning after each [loopCalls] equal calls in a row, and otherwise "".

@@ -54,7 +54,7 @@ func TestRedOutput(t *testing.T) {
 	}
 }
 
-func TestNoise(t *testing.T) {
+func TestWasted(t *testing.T) {
 	patch := func(from, to string) string {
 		return fmt.Sprintf(`{"command":"*** Begin Patch\n*** Update File: a\n@@\n-%s\n+%s\n*** End Patch"}`, from, to)
 	}
@@ -65,22 +65,22 @@ func TestNoise(t *testing.T) {
 		return observe(&Call{Input: in}, Result{Output: []byte(output)}).addTo(&seen)
 	}
 
-	for _, c := range []struct{ input, output, noise string }{
+	for _, c := range []struct{ input, output, wasted string }{
 		{`{"command":"ls","description":"List"}`, "a PGID: 12", ""},
 		{`{"command":"ls"}`, "a b PGID: 12", ""},
-		{`{"command":"ls","description":"List again"}`, "a PGID: 345", noiseRepeated},
+		{`{"command":"ls","description":"List again"}`, "a PGID: 345", wastedRepeated},
 		{`{"file_path":"a","old_string":"1","new_string":"2"}`, "", ""},
 		{`{"file_path":"b","old_string":"2","new_string":"1"}`, "", ""},
-		{`{"file_path":"a","old_string":"2","new_string":"1"}`, "", noiseReverted},
+		{`{"file_path":"a","old_string":"2","new_string":"1"}`, "", wastedReverted},
 		{patch("x", "y"), "", ""},
-		{patch("y", "x"), "", noiseReverted},
+		{patch("y", "x"), "", wastedReverted},
 	} {
-		if got := add(c.input, c.output); got != c.noise {
-			t.Errorf("%s with the output %q is %q, want %q", c.input, c.output, got, c.noise)
+		if got := add(c.input, c.output); got != c.wasted {
+			t.Errorf("%s with the output %q is %q, want %q", c.input, c.output, got, c.wasted)
 		}
 	}
 
-	for between, want := range map[int]string{marksMax - 1: noiseRepeated, marksMax: ""} {
+	for between, want := range map[int]string{marksMax - 1: wastedRepeated, marksMax: ""} {
 		seen = store.Turn{}
 		for i := range between + 1 {
 			add(`{}`, fmt.Sprint(i))
@@ -131,20 +131,20 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	if got, want := story(proofs), "open"+strings.Repeat(" computing failed", red)+strings.Repeat(" computing validated", 3); got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
-	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"observation":0`) || !strings.Contains(text, noiseRed) || strings.Contains(text, "TestCart") {
+	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"observation":0`) || !strings.Contains(text, wastedRed) || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
-	if r := logged(t, h)[0]; r.Result != store.ResultFailed || r.Noise != noiseRed {
+	if r := logged(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != wastedRed {
 		t.Errorf("the log has %+v, want a failure with red output", r)
 	}
 
 	c := h.Connect(client.Config{})
 	defer c.Close()
 
-	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.MeasuredSNR != 1 {
-		t.Errorf("the agent's record is %+v, %v; want a measured SNR of 1", a, err)
+	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.PassRate != 1 {
+		t.Errorf("the agent's record is %+v, %v; want a pass rate of 1", a, err)
 	}
-	if trace, err := c.Trace(t.Context(), proofs[0].session, 0); err != nil || trace.SNR == nil || *trace.SNR != 1.0/(red+3) {
-		t.Errorf("the trace is %+v, %v; want one call that was no noise", trace, err)
+	if trace, err := c.Trace(t.Context(), proofs[0].session, 0); err != nil || trace.Total.Wasted != 0.0/(red+3) {
+		t.Errorf("the trace is %+v, %v; want one call that was not wasted", trace, err)
 	}
 }

@@ -191,7 +191,7 @@ func (p *pendingCall) results(event string, logged *store.LogLine, output record
 	result.Meta.Record = output.form
 	result.Meta.Result = logged.Result
 	result.Meta.TookMillis = logged.Millis
-	result.Meta.Noise = logged.Noise
+	result.Meta.Wasted = logged.Wasted
 	result.Meta.InputChanged = p.Changed
 
 	if p.forbidden() {

@@ -100,7 +100,7 @@ func TestRecordsWaitWhileTheAgentMayNotClaimEnough(t *testing.T) {
 	check.E2E(t)
 
 	n := region(t, func(d *federation.Document) {
-		d.Constitution.Thresholds.MeasuredAfter, d.Constitution.Thresholds.MeasuredSNRMargin = 1, 0
+		d.Constitution.Thresholds.PassRateAfter, d.Constitution.Thresholds.PassRateMargin = 1, 0
 	})
 	h := newHome(t, n.URL)
 	tell(t, h, bashBefore("s1", "t1", "ls"))

@@ -69,7 +69,7 @@ var refusals = []refusal{
 	},
 	{code: pci.RejectStateMismatch, reasons: "session-exists", entry: true, alone: isRecorded},
 	{code: pci.RejectIhsanBelowMin, reasons: "ihsan-below-min", entry: true, alone: isRecorded},
-	{code: pci.RejectSNRBelowMin, reasons: "snr-below-min snr-above-measured", entry: true, alone: isRecorded},
+	{code: pci.RejectSNRBelowMin, reasons: "snr-below-min snr-above-pass-rate", entry: true, alone: isRecorded},
 	{
 		code:    pci.RejectRoleViolation,
 		reasons: "agents-only agent-type-differs agent-not-of-session",

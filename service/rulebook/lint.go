@@ -212,7 +212,8 @@ func covers(wide, narrow *effect.Match) bool {
 	tools := admits(wide.Tool, narrow.Tool) && (exemptsNoTool || includes(narrow.UnlessTool, wide.UnlessTool))
 	effects := admits(wide.Does, narrow.Does) && admits(wide.What, narrow.What) && admits(wide.Where, narrow.Where)
 	flags := (!wide.Whole || narrow.Whole) && (!wide.Lost || narrow.Lost)
-	sameCalls := agents && tools
+	origin := wide.Origin == "" || wide.Origin == narrow.Origin
+	sameCalls := agents && tools && origin
 	return sameCalls && effects && flags && admits(wide.Label, narrow.Label)
 }
 

@@ -184,7 +184,7 @@ func SameRule(a, b *effect.Rule) bool {
 
 // SameMatch reports whether two matches select the same calls, in any order.
 func SameMatch(a, b effect.Match) bool {
-	sameDetails := a.Whole == b.Whole && a.Lost == b.Lost && sameSet(a.Label, b.Label)
+	sameDetails := a.Whole == b.Whole && a.Lost == b.Lost && a.Origin == b.Origin && sameSet(a.Label, b.Label)
 	sameEffect := sameSet(a.Does, b.Does) && sameSet(a.What, b.What) && sameSet(a.Where, b.Where)
 	sameAgents := sameSet(a.Who, b.Who) && sameSet(a.UnlessWho, b.UnlessWho)
 	sameTools := sameSet(a.Tool, b.Tool) && sameSet(a.UnlessTool, b.UnlessTool)

@@ -63,7 +63,7 @@ type LogLine struct {
 	ApprovedBy string           `json:"approved_by,omitempty"` // the person who signed
 	Standing   bool             `json:"standing,omitempty"`    // the approval is for the rule, in the whole project
 	Result     string           `json:"result,omitempty"`
-	Noise      string           `json:"noise,omitempty"`   // "red output", "repeated" or "reverted"
+	Wasted     string           `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
 	Millis     int64            `json:"took_ms,omitempty"` // time from the decision to the result
 	Ran        json.RawMessage  `json:"ran,omitempty"`     // input that ran, if another hook changed it
 	Answer     *client.Answered `json:"answer,omitempty"`  // of a model
@@ -140,7 +140,7 @@ func (l *LogLine) add(later *LogLine) {
 	l.Result = cmp.Or(later.Result, l.Result)
 	l.Millis = cmp.Or(later.Millis, l.Millis)
 	l.Error = cmp.Or(later.Error, l.Error)
-	l.Noise = cmp.Or(later.Noise, l.Noise)
+	l.Wasted = cmp.Or(later.Wasted, l.Wasted)
 	l.Answer = cmp.Or(later.Answer, l.Answer)
 	l.Failure = cmp.Or(later.Failure, l.Failure)
 	l.Proofs = append(l.Proofs, later.Proofs...)

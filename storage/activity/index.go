@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 18               // version of the tables; an index with another one is rebuilt
+	formVersion   = 19               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -72,7 +72,7 @@ CREATE TABLE counts ( -- calls of five minutes
 ) WITHOUT ROWID;
 CREATE TABLE scores ( -- sums over the steps of five minutes that the region accepted
 	slot INTEGER PRIMARY KEY, steps INTEGER NOT NULL,
-		composite REAL, fidelity REAL, accountability REAL, transparency REAL, ethics REAL, belief REAL, snr REAL
+		composite REAL, fidelity REAL, accountability REAL, transparency REAL, ethics REAL, belief REAL, pass_rate REAL
 );
 CREATE TABLE places (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID; -- how far each source was read
 PRAGMA user_version = %d;`

@@ -436,6 +436,9 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 		row.Effects = memory.Effects(text(data, "scope"))
 	}
 	row.Trials = receipt.Trials
+	if receipt.Targets != nil {
+		row.Targets = receipt.Targets.Targets
+	}
 	row.Tool = cmp.Or(row.JudgedTool, row.Tool, text(data, "operation"))
 	row.Session = cmp.Or(row.Session, text(data, "session"))
 
@@ -660,6 +663,7 @@ func (r *Row) addProof(of *Row) {
 	r.Request = cmp.Or(of.Request, r.Request)
 	r.Expires = cmp.Or(of.Expires, r.Expires)
 	r.Amounts = of.Amounts
+	r.Targets = cmp.Or(of.Targets, r.Targets)
 	if of.Trials != nil {
 		r.Trials = of.Trials
 	}

@@ -72,6 +72,9 @@ func effectWords(e effect.Effect) []string {
 	if e.Lost {
 		words = append(words, "lost")
 	}
+	if e.Origin != "" {
+		words = append(words, string(e.Origin))
+	}
 	return words
 }
 

@@ -25,7 +25,7 @@ func (w *Writer) score(r *fsm.Receipt, at time.Time) {
 	s.steps++
 	for i, v := range [...]float64{
 		r.Fate.Composite, r.Fate.Scores.Fidelity, r.Fate.Scores.Accountability, r.Fate.Scores.Transparency,
-		r.Fate.Scores.Ethics, r.NTU.Belief, r.Agent.MeasuredSNR,
+		r.Fate.Scores.Ethics, r.NTU.Belief, r.Agent.PassRate,
 	} {
 		s.sums[i] += v
 	}
@@ -39,7 +39,8 @@ func (w *Writer) flushScores() {
 			steps = steps + excluded.steps, composite = composite + excluded.composite,
 			fidelity = fidelity + excluded.fidelity, accountability = accountability + excluded.accountability,
 				transparency = transparency + excluded.transparency,
-			ethics = ethics + excluded.ethics, belief = belief + excluded.belief, snr = snr + excluded.snr`,
+			ethics = ethics + excluded.ethics, belief = belief + excluded.belief,
+			pass_rate = pass_rate + excluded.pass_rate`,
 			slot, s.steps, s.sums[0], s.sums[1], s.sums[2], s.sums[3], s.sums[4], s.sums[5], s.sums[6])
 	}
 }
@@ -49,12 +50,12 @@ func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Du
 	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, sum(steps),
 		sum(composite) / sum(steps), sum(fidelity) / sum(steps),
 		sum(accountability) / sum(steps), sum(transparency) / sum(steps),
-			sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps)
+			sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(pass_rate) / sum(steps)
 		FROM scores WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3 ORDER BY 1 LIMIT ?4`,
 		func(s *wire.AverageScores) []any {
 			return []any{
 				&s.At, &s.Steps, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Belief,
-				&s.SNR,
+				&s.PassRate,
 			}
 		})
 }

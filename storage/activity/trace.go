@@ -14,19 +14,19 @@ import (
 const traceSchema = `
 CREATE TABLE progress (
 	scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER,
-		entries INTEGER, calls INTEGER, noise INTEGER, rollbacks INTEGER, overspent INTEGER,
+		entries INTEGER, calls INTEGER, wasted INTEGER, rollbacks INTEGER, overspent INTEGER,
 	lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)
 ) WITHOUT ROWID;
 `
 
 const progressBefore = `SELECT time, entry, belief, tokens,
-	entries, calls, noise, rollbacks, overspent, lowest, lowest_entry, lanes FROM progress
+	entries, calls, wasted, rollbacks, overspent, lowest, lowest_entry, lanes FROM progress
 	WHERE scope = ? AND (time, entry) < (?, ?) ORDER BY time DESC, entry DESC LIMIT 1`
 
 func progressColumns(p *wire.Progress) []any {
 	return []any{
-		&p.Time, &p.Index, &p.Belief, &p.Tokens, &p.Entries, &p.Calls, &p.Noise, &p.Rollbacks, &p.Overspent, &p.Lowest,
-		&p.LowestIndex,
+		&p.Time, &p.Index, &p.Belief, &p.Tokens, &p.Entries, &p.Calls, &p.Wasted, &p.Rollbacks, &p.Overspent,
+		&p.Lowest, &p.LowestIndex,
 		fromJSON{&p.Lanes},
 	}
 }
@@ -59,14 +59,14 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 	case keys.Gate != "":
 		// Any other denied entry counts only as an entry.
 	case meta.Inference != nil && meta.Inference.Tier != "":
-		// A call to a model does not count, because the session's SNR is about its tools.
+		// A call to a model does not count, because only calls of tools can be wasted.
 	case keys.To == "computing":
 		progress.Calls++
 	case keys.Ancestor != "":
 		progress.Rollbacks++
-	case keys.To == "failed", keys.To == "validated" && meta.Noise != "":
-		// A session can also fail without a call, and the noise must not exceed the calls.
-		progress.Noise = min(progress.Noise+1, progress.Calls)
+	case keys.To == "failed", keys.To == "validated" && meta.Wasted != "":
+		// A session can also fail without a call, and no more calls can be wasted than were made.
+		progress.Wasted = min(progress.Wasted+1, progress.Calls)
 	}
 
 	// Only a transition has an NTU.
@@ -83,7 +83,7 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 	lanes, _ := json.Marshal(progress.Lanes) //nolint:errchkjson // strings
 	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
 		scope, entry.TimeMillis, entry.Index, progress.Belief, progress.Tokens, progress.Entries, progress.Calls,
-		progress.Noise, progress.Rollbacks, progress.Overspent, progress.Lowest, progress.LowestIndex, string(lanes))
+		progress.Wasted, progress.Rollbacks, progress.Overspent, progress.Lowest, progress.LowestIndex, string(lanes))
 }
 
 // samples looks up one row for each of 301 times, however many entries the session has.
@@ -109,10 +109,6 @@ func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*
 		if len(found) > 0 {
 			*p = found[0]
 		}
-	}
-
-	if calls := t.Total.Calls; calls > 0 {
-		t.SNR = new(float64(calls-t.Total.Noise) / float64(calls))
 	}
 
 	var err error

@@ -34,7 +34,7 @@ func Schema() *arrow.Schema {
 
 	add(text, "agent", "session", "action", "outcome", "reason", "state", "tool", "rule", "verdict", "approver")
 	add(arrow.ListOf(text), "effects", "labels")
-	add(double, "ihsan", "snr", "fate")
+	add(double, "ihsan", "claimed_snr", "measured_snr", "fate")
 	add(text, "model")
 	add(long, "input_tokens", "cached_tokens", "output_tokens", "cost")
 	add(text, "registered", "owner")
@@ -72,7 +72,7 @@ func (r row) addProof(e *fsm.Entry) {
 	r["action"] = actionName
 	r["outcome"] = wire.OutcomeDenied
 	r["ihsan"] = e.Envelope.Metadata.IhsanScore
-	r["snr"] = e.Envelope.Metadata.SNRScore
+	r["claimed_snr"] = e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
 	}
@@ -80,6 +80,9 @@ func (r row) addProof(e *fsm.Entry) {
 	r.set("agent", e.Envelope.Sender.AgentID)
 	r.set("reason", result.Reason)
 	r.set("state", result.State)
+	if result.Targets != nil {
+		r["measured_snr"] = result.Targets.MeasuredSNR
+	}
 	if result.Fate != nil {
 		r["fate"] = result.Fate.Composite
 	}

@@ -101,8 +101,8 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 			"row 5 ",
 		},
 		"two columns": {
-			func(r []row) []row { r[200]["agent"], r[30]["snr"] = "x", 0.5; return r },
-			"row 30 has a changed column snr", "",
+			func(r []row) []row { r[200]["agent"], r[30]["claimed_snr"] = "x", 0.5; return r },
+			"row 30 has a changed column claimed_snr", "",
 		},
 		"signed part": {
 			func(r []row) []row { return edit(r, 258, `"agent-0"`, `"agent-1"`) },

@@ -104,6 +104,10 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.addList("bizra.effects", effects)
 	attrs.addList("bizra.labels", labels)
 	attrs.addList("bizra.trials", call.Trials)
+	if call.Targets.Rated() {
+		attrs.set("bizra.targets.signal", number(call.Targets.Signal))
+		attrs.set("bizra.targets.noise", number(call.Targets.Noise))
+	}
 
 	if call.Entry != nil {
 		attrs.set("bizra.entry", number(*call.Entry))

@@ -64,7 +64,7 @@ bizra submit --key agent.key >receipts 2>&1 <<'END' || true
 END
 grep -q REJECT_FATE_VIOLATION receipts || fail "FATE did not deny a step that violates ethics: $(cat receipts)"
 bizra session open enough --key agent.key --snr 0.85 >receipts 2>&1 || fail "the region denied an SNR of 0.85: $(cat receipts)"
-for session in a b c d e; do # five denials take the measured SNR below 0.85
+for session in a b c d e; do # five denials take the pass rate below 0.85
 	bizra session open $session --key agent.key --snr 0.8499 >receipts 2>&1 || true
 	grep -q REJECT_SNR_BELOW_MIN receipts || fail "the region did not deny an SNR of 0.8499: $(cat receipts)"
 done

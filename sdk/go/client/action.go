@@ -23,6 +23,8 @@ type Action struct {
 	// Effects are what the action changes or reads. If they are nil, they are derived from a command, or signed as
 	// unknown: see [Payload.WithEffects].
 	Effects []effect.Effect
+	// Targets give the measured SNR. With noise, one of the effects must have the origin [effect.Outside].
+	Targets effect.Targets
 
 	Task     string // chooses the tier of the budget, such as analyze; default: transform
 	Tokens   int64  // to charge to the budget
@@ -70,6 +72,9 @@ func (a Action) data() map[string]any {
 	}
 	if a.Effects != nil {
 		data["effects"] = membersOf(effect.Normalize(a.Effects))
+	}
+	if a.Targets.Rated() {
+		data["targets"] = a.Targets.Fields()
 	}
 	if a.Tool != "" {
 		data["tool"] = a.Tool

@@ -476,7 +476,7 @@ func TestRecorderWaitsWhileItIsThrottled(t *testing.T) {
 		if w.limited == 0 {
 			t.Error("the agent was not throttled")
 		}
-	}, func(d *federation.Document) { d.Constitution.Thresholds.MeasuredSNRMargin = 1 })
+	}, func(d *federation.Document) { d.Constitution.Thresholds.PassRateMargin = 1 })
 }
 
 func TestRecorderHalvesItsRequestsAfterRefusals(t *testing.T) {

@@ -53,7 +53,8 @@ func Found(entry *wire.Entry, gate wire.Gate) Finding {
 	case gate == wire.GateProof:
 		return finding("valid Ed25519 signature, on time, no replay")
 	case gate == wire.GateClaims:
-		return finding("Ihsan _, SNR _", claimed(Score(entry.Claims.Ihsan)), claimed(Score(entry.Claims.SNR)))
+		return finding("claimed Ihsan _, claimed SNR _",
+			claimed(Score(entry.Claims.Ihsan)), claimed(Score(entry.Claims.SNR)))
 	case gate == wire.GateRules && (beginsCall || entry.Action == action.MemoryStore):
 		return allowed(entry)
 	case gate == wire.GateNTU && receipt.NTU != nil:
@@ -61,15 +62,7 @@ func Found(entry *wire.Entry, gate wire.Gate) Finding {
 		return finding("belief _, entropy _, potential _", short(receipt.NTU.Belief), short(receipt.NTU.Entropy),
 			short(receipt.NTU.Potential))
 	case gate == wire.GateFATE && scored:
-		text := "F _ × A _ × T _ × E _ = _ (at least _)"
-		s := receipt.Fate.Scores
-		if !IsProduct(receipt.Fate) {
-			text = "F _, A _, T _, E _: geometric mean _ (at least _)"
-		}
-		return finding(text,
-			measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)),
-			claimed(Score(s.Ethics)), measured(Score(receipt.Fate.Composite)),
-			Part{Text: Score(receipt.Fate.Threshold)})
+		return fateScores(receipt)
 	case gate == wire.GateStep && receipt.State != "":
 		return finding("the session is in state _", measured(receipt.State))
 	case gate == wire.GateStep, gate == wire.GateMarket, gate == wire.GateGini, gate == wire.GateAction:
@@ -88,6 +81,26 @@ func Found(entry *wire.Entry, gate wire.Gate) Finding {
 	}
 
 	return nil
+}
+
+// fateScores shows the scores of a receipt that has them.
+func fateScores(receipt *wire.Receipt) Finding {
+	text := "F _ × A _ × T _ × E _ = _"
+	if !IsProduct(receipt.Fate) {
+		text = "F _, A _, T _, E _: geometric mean _"
+	}
+
+	s := receipt.Fate.Scores
+	ethics := claimed(Score(s.Ethics))
+	remark := "at least " + Score(receipt.Fate.Threshold)
+	if wire.GateOf(receipt) == wire.GateRules {
+		ethics = measured(Score(s.Ethics))
+		remark = "E is the measured SNR; the rule decides"
+	}
+
+	return finding(text+" ("+remark+")",
+		measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)), ethics,
+		measured(Score(receipt.Fate.Composite)))
 }
 
 // allowed says what the rules allowed a step to do.
@@ -144,12 +157,12 @@ func Reason(gate wire.Gate, message string) string {
 	return gate.Title() + ": " + strings.TrimSuffix(first, ".")
 }
 
-// SessionSNR explains the session SNR of a trace. It returns "" if there is none.
-func SessionSNR(t *wire.Trace) string {
-	if t.SNR == nil {
+// Wasted says how many calls of a session brought it no further. It returns "" if there are no calls.
+func Wasted(t *wire.Trace) string {
+	if t.Total.Calls == 0 {
 		return ""
 	}
-	return fmt.Sprintf("Session SNR %.2f: %d of %s failed, repeated or reverted. "+
-		"This is not the agent's measured SNR, and limits nothing.",
-		*t.SNR, t.Total.Noise, format.Count(t.Total.Calls, "call", "calls"))
+
+	calls := format.Count(t.Total.Calls, "call", "calls")
+	return fmt.Sprintf("%d of %s failed, repeated or reverted.", t.Total.Wasted, calls)
 }

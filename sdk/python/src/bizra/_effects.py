@@ -54,7 +54,7 @@ def normalized(effects: Iterable[Object]) -> list[Object]:
         labels = sorted(set(labels))
 
         kinds = [str(effect.get(name)) for name in ("does", "what", "where")]
-        flags = [bool(effect.get(name)) for name in ("whole", "lost")]
+        flags = [bool(effect.get(name)) for name in ("whole", "lost", "origin")]
         by_rank[(*kinds, *flags, *labels)] = (effect | {"labels": labels}) if labels else effect
 
     return [by_rank[rank] for rank in sorted(by_rank)]

@@ -177,6 +177,7 @@ _EFFECT = {
     "where": "project|temporary|cache|home|system|local|remote|unknown",
     "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 65)) and v == sorted(set(v)),
     "lost whole": _bool,
+    "origin?": "outside",
 }
 _RULING = {
     "above?": {"asked": OrNull(INT), "limit resets used": INT, "sum": text(128)},
@@ -192,11 +193,12 @@ _PROOF = {
     "head record reason": text(64),
     "session": text(128),
     "state": text(16),
-    "agent": OrNull({"breaker": _BREAKER, "claim_max measured_snr reputation": _float, "enough_at outcomes until": INT}),
+    "agent": OrNull({"breaker": _BREAKER, "claim_max pass_rate reputation": _float, "enough_at outcomes until": INT}),
     "budget": OrNull(_BUDGET),
     "fate": OrNull(_FATE),
     "ntu": OrNull({"belief entropy potential": _float}),
     "ruling": OrNull(_RULING),
+    "targets?": {"measured_snr": _float, "noise signal": INT},
     "trials?": Many(text(72), 64, 1),
     "beyond?": {"limit value": INT},
     "market?": {"lapsed revoked": Many(INT, 128), "license": OrNull(INT), "paid_micro tax_micro": INT},
@@ -209,7 +211,7 @@ OUTCOMES = {
     "breaker": {
         "agent_id": text(256),
         "bad fresh outcomes until": INT,
-        "belief measured_snr reputation": _float,
+        "belief pass_rate reputation": _float,
         "from to": _BREAKER,
     },
     "epoch": {

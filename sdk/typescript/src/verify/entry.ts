@@ -40,7 +40,7 @@ const spending = wholes("depth iterations time_ms tokens tracks");
 
 const effect = object({
   does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
-  where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool,
+  where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool, origin: optional(token("outside")),
 });
 const ruling = object({
   approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
@@ -51,13 +51,14 @@ const ruling = object({
 
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
-  agent: nullable(object({ breaker, ...floats("claim_max measured_snr reputation"), ...wholes("enough_at outcomes until") })),
+  agent: nullable(object({ breaker, ...floats("claim_max pass_rate reputation"), ...wholes("enough_at outcomes until") })),
   budget: nullable(object({ ...work, left: object(spending), over: nullable(object({ ...wholes("asked left"), part: text(16) })),
     allocated: nullable(object({ ...work, ...spending, ...floats("complexity confidence time_seconds"), extended_thinking: bool, ntu_window: whole })) })),
   fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(floats(dimensions)), weakest: token(dimensions),
     gaps: list(object({ ...floats("composite gain least"), ...all(bool, "missing required"), dimension: token(dimensions), part: text(32), words: list(text(2048), 512) }), 32) })),
   ntu: nullable(object(floats("belief entropy potential"))),
   ruling: nullable(ruling), trials: optional(list(text(72), 64, 1)),
+  targets: optional(object({ measured_snr: float, ...wholes("noise signal") })),
   beyond: optional(object(wholes("limit value"))),
   market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),
   unlicensed: optional(object({ ...wholes("asked held"), owner: text(256), resource: token(resources) })),
@@ -66,7 +67,7 @@ const proofOutcome = object({
 const otherOutcomes: Record<string, Form<unknown>> = {
   genesis: object({ ...wholes("document state_version"), document_digest: text(64) }),
   version: object({ program: text(64), state_version: whole }),
-  breaker: object({ agent_id: text(256), from: breaker, to: breaker, ...wholes("bad fresh outcomes until"), ...floats("belief measured_snr reputation") }),
+  breaker: object({ agent_id: text(256), from: breaker, to: breaker, ...wholes("bad fresh outcomes until"), ...floats("belief pass_rate reputation") }),
   epoch: object(wholes("cap_micro declared_micro each_micro epochs floor_micro gini_after_ppm gini_before_ppm holders lapsed lifted lowered number " +
     "paid_micro pot_micro revoked tax_micro treasury_micro")),
   document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),

@@ -1,0 +1,93 @@
+package effect
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// Origin says where the target of an effect came from. It is empty unless it is [Outside].
+type Origin string
+
+// Outside marks an effect whose target came from a stranger's text, or from nowhere that the agent's machine has seen.
+const Outside Origin = "outside"
+
+// OutsideRule is the name of the default rule that asks about such effects.
+const OutsideRule = "outside-target"
+
+func (o Origin) validate() error {
+	if o != "" && o != Outside {
+		return fmt.Errorf("origin is %.40q: it must be %s, or left out", o, Outside)
+	}
+	return nil
+}
+
+const (
+	// TargetsMax is the limit of each count in [Targets].
+	TargetsMax = 1_000_000
+
+	// signalMax is the most signal that counts, so that many harmless targets cannot hide one that is noise.
+	signalMax = 5
+)
+
+// Targets counts the addresses and names on which a call acts, by where they came from. The agent's machine counts and
+// signs them; a region cannot check the counts.
+type Targets struct {
+	Noise  int64 `json:"noise"`  // from outside text
+	Signal int64 `json:"signal"` // all others
+}
+
+// Rated reports whether there are targets.
+func (t Targets) Rated() bool { return t != Targets{} }
+
+// SNR returns the measured SNR, from 0 to 1. It is 1 without noise, and at most 5/6 with any.
+func (t Targets) SNR() float64 {
+	if t.Noise == 0 {
+		return 1
+	}
+
+	signal := min(t.Signal, signalMax)
+	return float64(signal) / float64(signal+t.Noise)
+}
+
+// String returns the measured SNR with its reason: "0.50: 1 of 2 targets comes from outside text".
+func (t Targets) String() string {
+	all := t.Signal + t.Noise
+	counted := fmt.Sprintf("%d of %d targets come", t.Noise, all)
+	switch {
+	case t.Noise == 0:
+		counted = "no target comes"
+	case all == 1:
+		counted = "its only target comes"
+	case t.Noise == 1:
+		counted += "s"
+	}
+	return fmt.Sprintf("%.2f: %s from outside text", t.SNR(), counted)
+}
+
+// Fields returns the counts as a JSON object for [pci.FromGo].
+func (t Targets) Fields() map[string]any { return map[string]any{"noise": t.Noise, "signal": t.Signal} }
+
+// ReadTargets reads the optional field "targets" of a step with these effects. It reports faults to the object.
+func ReadTargets(o *pci.Object, effects []Effect) Targets {
+	if !o.Has("targets") {
+		return Targets{}
+	}
+
+	counts := o.Object("targets")
+	targets := Targets{Noise: counts.Int("noise"), Signal: counts.Int("signal")}
+	_ = counts.Done() // o has the fault too
+
+	if min(targets.Noise, targets.Signal) < 0 || max(targets.Noise, targets.Signal) > TargetsMax {
+		o.Fault("field targets: signal and noise must be from 0 to %d", TargetsMax)
+		return Targets{}
+	}
+
+	// Rules see only effects. Otherwise the ledger could show a low SNR about which no rule had been able to ask.
+	isOutside := func(e Effect) bool { return e.Origin == Outside }
+	if targets.Noise > 0 && !slices.ContainsFunc(effects, isOutside) {
+		o.Fault("field targets has noise, so one of the effects must have the origin %s", Outside)
+	}
+	return targets
+}
