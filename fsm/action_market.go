@@ -56,6 +56,12 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 			o.Fault("data.to: %v", err)
 		}
 		a.trade = market.Pay{To: to, Amount: o.Int("amount_micro")}
+
+		// Only the payee gives this key a meaning: it keeps two of its providers from crediting one payment.
+		var provider [32]byte
+		if o.Has("for") && !pci.DecodeHex(provider[:], o.Text("for", 2*len(provider))) {
+			o.Fault("data.for must be a provider's public key, as 64 hexadecimal digits")
+		}
 	}
 }
 

@@ -219,6 +219,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 	}
 
 	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
+	refuse("provider", "market.pay", changed(good["market.pay"], "for", "bob"), "")
 	refuse("owner", "market.pay", changed(good["market.pay"], "to", "a:b"), "")
 	for _, res := range []any{
 		"gpu",

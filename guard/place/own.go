@@ -12,7 +12,7 @@ import (
 // their names.
 var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json rules.yaml models.yaml models-cache.json
 	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
-	login.key operator.key invitation.key`)
+	login.key operator.key invitation.key payments.db earnings.db`)
 
 // AddOwn tells the map of another folder with bizra's files than ~/.bizra. It ignores a folder that contains the home.
 func (m *Map) AddOwn(dir string) {

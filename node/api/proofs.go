@@ -188,6 +188,9 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := v.mayShow(r, e.Index); err != nil {
+			return nil, err
+		}
 
 		records, _, err := s.backend.Texts(e.Index, e.Index, textsBytesMax)
 		texts := make([]detached.Text, len(records))

@@ -167,9 +167,9 @@ func (s *Server) proofRoutes() []route {
 		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
 			s.bundle, waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
-		get(access.Reader, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
+		get(access.Agent, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
 			s.texts, proofID(), consistency()).
-			or(http.StatusNotFound),
+			or(http.StatusNotFound).showing(),
 	}
 }
 

@@ -45,6 +45,7 @@ const (
 	nameBytesMax = 128
 	dollarsMax   = 10_000 // for a million tokens
 	tokensMax    = 1 << 30
+	creditsMax   = 100_000 // for a million tokens, and for a day
 )
 
 // Config is the content of models.yaml.
@@ -77,6 +78,13 @@ type Backend struct {
 	// PlainHTTP lets a key go to another host without TLS.
 	PlainHTTP bool             `json:"plain_http,omitempty" yaml:"plain_http"`
 	Models    map[string]Model `json:"models,omitempty" yaml:"models"` // a name may end with *
+
+	// PayTo is the owner that is paid for a peer's answers. Without it, nothing is paid.
+	PayTo string `json:"pay_to,omitempty" yaml:"pay_to"`
+	// CreditsPerMillion has the prices for a million tokens of input, and of output.
+	CreditsPerMillion []float64 `json:"credits_per_million,omitempty" yaml:"credits_per_million"`
+	// CreditsPerDay limits what all agents of this machine pay to the peer in a day, by UTC.
+	CreditsPerDay float64 `json:"credits_per_day,omitempty" yaml:"credits_per_day"`
 }
 
 // Model is what the file says about a model. Prices are in US dollars for a million tokens.
@@ -204,7 +212,34 @@ func (b *Backend) check() (field, fault string) {
 		return "", "list the models that you want to use there under `models`; a name may end with *"
 	}
 
+	return b.checkPayment()
+}
+
+// checkPayment is [Backend.check] for what a peer is paid.
+func (b *Backend) checkPayment() (field, fault string) {
+	if b.PayTo == "" && b.CreditsPerMillion == nil && b.CreditsPerDay == 0 {
+		return "", ""
+	}
+
+	if b.Peer == "" || b.PayTo == "" {
+		return "", "a payment needs a peer and pay_to: copy the lines that `bizra models share` prints"
+	}
+	if err := CheckCredits(b.CreditsPerMillion); err != nil {
+		return "credits_per_million", "credits_per_million " + err.Error()
+	}
+	if inRange := b.CreditsPerDay >= 1 && b.CreditsPerDay <= creditsMax; !inRange {
+		return "credits_per_day", fmt.Sprintf("credits_per_day must be from 1 to %d", creditsMax)
+	}
 	return "", ""
+}
+
+// CheckCredits checks a [Backend.CreditsPerMillion]. The error continues a sentence that begins with its name.
+func CheckCredits(prices []float64) error {
+	valid := func(price float64) bool { return price >= 0 && price <= creditsMax }
+	if len(prices) != 2 || !valid(prices[0]) || !valid(prices[1]) {
+		return fmt.Errorf("needs two prices from 0 to %d: for input, and for output", creditsMax)
+	}
+	return nil
 }
 
 func (m Model) check(name string) (fault string) {

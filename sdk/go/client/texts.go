@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/rand"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -231,15 +232,19 @@ func addSent(call *Call, sent *wire.Sent) {
 }
 
 // Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
-// proof had none, or if they were erased. The token is a reader token, or "" if the node has opened its
-// entries.
+// proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
+// An agent gets the texts of its own proofs; see [Config.Keys].
 func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, error) {
 	what := "read the texts of proof " + id
-	body, err := c.raw(ctx, what, request{path: "/v1/proofs/" + escape(id) + "/texts", token: token}, "")
+	if token != "" {
+		c = c.WithToken(token)
+	}
+
+	body, err := getOwn[json.RawMessage](ctx, c, what, "/v1/proofs/"+escape(id)+"/texts", nil)
 	if err != nil {
 		return nil, err
 	}
-	texts, err := detached.ParseTexts(body)
+	texts, err := detached.ParseTexts(*body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: decode the answer: %w", what, err)
 	}
