@@ -82,12 +82,12 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 	}
 
 	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
-	e := entryOf(receipt, env)
+	entry := entryOf(receipt, env)
 
 	// The gates are in the same order as on the page Ledger.
 	for _, name := range []string{"proof", "claims", "rules", "NTU", "FATE", "step", "budget", "license"} {
 		gate := client.Gate(strings.ToLower(name))
-		found := describe.Found(e, gate).String()
+		found := describe.Found(entry, gate).String()
 		if gate != stop {
 			if found != "" {
 				line(fmt.Sprintf("  %-10s ✓", name), found)
@@ -112,7 +112,7 @@ func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, 
 		break
 	}
 
-	writeRating(e, line)
+	writeRating(entry, line)
 	line("  finality", finalityOf(receipt))
 	line("  digest", receipt.Digest)
 }

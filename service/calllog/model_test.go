@@ -64,7 +64,7 @@ func TestModelCallsAreListed(t *testing.T) {
 		}
 	}
 	if trace := must(region.Trace(ctx, call.Session, *call.Entry)); trace.Total.Calls != 0 || trace.Total.Wasted != 0 {
-		t.Errorf("an interrupted answer counts for the session's SNR: %+v", trace.Total)
+		t.Errorf("an interrupted answer counts as a call of a tool: %+v", trace.Total)
 	}
 	if same, differ, err := l.Compare(ctx); same != 2 || len(differ) > 0 || err != nil {
 		t.Errorf("%d records agree with the ledger and %v differ (%v), want 2 and none", same, differ, err)

@@ -19,8 +19,8 @@ import (
 
 // The monitor finds the calls of a turn that were wasted. It records and warns, and never decides about a call.
 
-// Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted in
-// a proof.
+// Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
+// in a proof.
 const (
 	wastedRed      = "red output" // a check failed, although its command reported no failure
 	wastedRepeated = "repeated"   // an earlier call had the same input and the same result

@@ -144,7 +144,8 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.PassRate != 1 {
 		t.Errorf("the agent's record is %+v, %v; want a pass rate of 1", a, err)
 	}
-	if trace, err := c.Trace(t.Context(), proofs[0].session, 0); err != nil || trace.Total.Wasted != 0.0/(red+3) {
+	trace, err := c.Trace(t.Context(), proofs[0].session, 0)
+	if err != nil || trace.Total.Calls != red+3 || trace.Total.Wasted != red+2 {
 		t.Errorf("the trace is %+v, %v; want one call that was not wasted", trace, err)
 	}
 }

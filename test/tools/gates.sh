@@ -49,12 +49,12 @@ echo "FATE: $((calls - denied)) of $calls ordinary calls passed, in $checked ste
 ((calls >= 100 && checked >= calls)) || fail "too few steps reached the FATE check"
 ((denied * 100 <= calls)) || fail "FATE denies ordinary work"
 
-# SNR: no entry of that work is below 0.85, by the agent's claim or by the region's measurement. low KIND counts such entries.
-low() { metric "bizra_snr_$1_bucket{le=\"0.8499\"}"; }
-entries=$(metric bizra_snr_measured_count)
-echo "SNR: of $entries entries, $(low claimed) claimed less than 0.85 and $(low measured) measured less; the gate is 0 entries"
+# SNR: no entry of that work has a claimed SNR, a measured SNR or a pass rate below 0.85. low FIGURE counts such entries.
+low() { metric "bizra_$1_bucket{le=\"0.8499\"}"; }
+entries=$(metric bizra_snr_claimed_count)
+echo "SNR: $(low snr_claimed) of $entries claims and $(low snr_measured) of $(metric bizra_snr_measured_count) measurements are below 0.85; the gate is 0"
 ((entries >= calls)) || fail "too few entries have an SNR"
-(($(low claimed) + $(low measured) == 0)) || fail "ordinary work has an SNR below 0.85"
+(($(low snr_claimed) + $(low snr_measured) + $(low agent_pass_rate) == 0)) || fail "ordinary work has an SNR or a pass rate below 0.85"
 
 # Both gates must deny bad work.
 bizra keygen --out agent.key >/dev/null
@@ -63,12 +63,17 @@ bizra submit --key agent.key >receipts 2>&1 <<'END' || true
 {"action":"session.transition","data":{"session":"s","to":"active","operation":"x","meta":{"ethics_violation":true}}}
 END
 grep -q REJECT_FATE_VIOLATION receipts || fail "FATE did not deny a step that violates ethics: $(cat receipts)"
+bizra submit --key agent.key >receipts 2>&1 <<'END' || true
+{"action":"session.open","data":{"session":"noisy"}}
+{"action":"session.transition","data":{"session":"noisy","via":["active"],"to":"computing","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}}
+END
+grep -q outside-target receipts || fail "the region did not hold a step with a target from outside text: $(cat receipts)"
 bizra session open enough --key agent.key --snr 0.85 >receipts 2>&1 || fail "the region denied an SNR of 0.85: $(cat receipts)"
 for session in a b c d e; do # five denials take the pass rate below 0.85
 	bizra session open $session --key agent.key --snr 0.8499 >receipts 2>&1 || true
 	grep -q REJECT_SNR_BELOW_MIN receipts || fail "the region did not deny an SNR of 0.8499: $(cat receipts)"
 done
-(($(low claimed) > 0 && $(low measured) > 0)) || fail "the node's metrics do not show an agent with a low SNR"
+(($(low snr_claimed) > 0 && $(low snr_measured) > 0 && $(low agent_pass_rate) > 0)) || fail "the node's metrics do not show an agent with a low SNR"
 
 # Gini: one of five owners buys until the region denies. The coefficient stays at or below 0.35.
 start gini --market-supply 1000000 --market-resource gpu=1000@1
