@@ -159,7 +159,9 @@ func newAgentTeamsCommand() *cobra.Command {
 rule can demand the signature of a team's approver. A team exists as soon as it has a member.
 
 NAME is from "bizra agent list" or "bizra access list". That of an invitation or a laptop stands for all its present
-and future agents. A laptop's approver has a name and teams of its own.`,
+and future agents. A laptop's approver has a name and teams of its own.
+
+Only an operator can do this. After "bizra up" without a team, that is you, with the key that approves calls.`,
 		Example: "  bizra agent teams support-bot support payments\n  bizra agent teams support-bot --none",
 		RunE:    opts.onNode(opts.run),
 	}
@@ -174,6 +176,16 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 	namesTeams := len(args) > 1
 	if len(args) == 0 || namesTeams == opts.none {
 		return usagef("name an agent, and then either all its teams or --none; `bizra agent list` shows the teams")
+	}
+
+	home, err := governorIfSetUp()
+	if err != nil {
+		return err
+	}
+
+	// After `bizra up` without a team, the region's operator is the key that approves calls.
+	if opts.operatorKey == "" && home != nil && opts.contextName() == "" {
+		opts.operatorKey = home.ApproverPath()
 	}
 
 	name := args[0]

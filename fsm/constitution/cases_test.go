@@ -54,8 +54,11 @@ func TestDefaultRulesAreReachable(t *testing.T) {
 	for _, does := range effect.Verbs() {
 		for _, what := range effect.Things() {
 			for _, where := range effect.Places() {
-				for flags := range 4 {
+				for flags := range 8 {
 					e := effect.Effect{Does: does, What: what, Where: where, Whole: flags&1 != 0, Lost: flags&2 != 0}
+					if flags&4 != 0 {
+						e.Origin = effect.Outside
+					}
 					for _, label := range append([]string{""}, labelsOf(c)...) {
 						e.Labels = effect.Labels(label)
 						effects++
@@ -104,7 +107,8 @@ func TestReadCasesRefuses(t *testing.T) {
 		"an unknown verb": {
 			strings.Replace(head, "does: read", "does: paint", 1), `[0].effects[0]: does is "paint"`,
 		},
-		"an unknown field": {head + "  data: {}\n", "is not known here"},
+		"an unknown origin": {strings.Replace(head, "home}", "home, origin: web}", 1), `origin is "web"`},
+		"an unknown field":  {head + "  data: {}\n", "is not known here"},
 	} {
 		_, err := constitution.ReadCases(fstest.MapFS{
 			"a.yaml": {Data: []byte(c.text)},

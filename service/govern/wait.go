@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
@@ -70,8 +71,7 @@ func (g *Governor) beginInquiry(att *attempt) {
 	// unless a rule tells agents apart.
 	var asker string
 	_ = g.Store.View(func(tx *store.Tx) { asker = tx.Answer(att.askerKey).Said }) // the attempt fails later
-	selectsAgents := func(rule *effect.Rule) bool { return len(rule.Match.Who)+len(rule.Match.UnlessWho) > 0 }
-	if asker == "" || slices.ContainsFunc(att.ruled.regionalRules(), selectsAgents) {
+	if asker == "" || slices.ContainsFunc(att.ruled.regionalRules(), settings.TellsAgentsApart) {
 		asker = att.call.Agent
 	}
 

@@ -113,6 +113,11 @@ func (o *Outbox) shouldAsk(agentID string) bool {
 		return false
 	}
 
+	// An exemption must come from the region. An agent could put back a file from before it left the team.
+	if who := o.Who(agentID); who != nil && who.Is(settings.WebForms) {
+		return true
+	}
+
 	_, offline := o.readPauses(agentID)
 	return !offline && isExpired(o.lastAdmission(agentID).Asked)
 }

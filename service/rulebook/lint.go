@@ -254,7 +254,8 @@ func (f *File) CheckNames(agents []wire.Agent) {
 	for i, rule := range f.written() {
 		lint := ruleLint{file: f, index: i, rule: &rule}
 		for _, name := range slices.Concat(rule.Match.Who, rule.Match.UnlessWho) {
-			if !exists(name, false) {
+			// A copy of the default rules names a team that is usually empty.
+			if !exists(name, false) && name != settings.WebForms {
 				lint.warn(string(rule.Decision), "%s selects no agent of this region yet: see `bizra agent list`", name)
 			}
 		}

@@ -71,9 +71,20 @@ func regionPolicy(region, document string, shared *constitution.Constitution, ow
 	return policy
 }
 
-// SelectsAgents reports whether a rule depends on who makes a call.
+// WebForms selects the team that the default rules exempt from questions about outside targets.
+const WebForms = effect.TeamPrefix + "web-forms"
+
+// TellsAgentsApart reports whether a rule depends on who makes a call, other than by exempting [WebForms] from a rule
+// about outside targets. Every machine has that exemption and few use it, so only its members pay for checking it.
+func TellsAgentsApart(rule *effect.Rule) bool {
+	match := &rule.Match
+	onlyWebForms := match.Origin != "" && slices.Equal(match.UnlessWho, []string{WebForms})
+	return len(match.Who) > 0 || (len(match.UnlessWho) > 0 && !onlyWebForms)
+}
+
+// SelectsAgents reports whether [TellsAgentsApart] holds for one of the rules.
 func (p *Policy) SelectsAgents() bool {
-	selects := func(rule effect.Rule) bool { return len(rule.Match.Who)+len(rule.Match.UnlessWho) > 0 }
+	selects := func(rule effect.Rule) bool { return TellsAgentsApart(&rule) }
 	if p.Person != nil && slices.ContainsFunc(p.Person.Rules, selects) {
 		return true
 	}
