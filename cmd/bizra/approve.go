@@ -430,6 +430,9 @@ func describeTerms(call *approver.Call, row func(label, text string)) {
 	if call.Reason != "" {
 		row("reason", call.Reason)
 	}
+	if call.Excerpt != "" {
+		row("source", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
+	}
 	if call.Warning != "" {
 		row("WARNING", call.Warning)
 	}

@@ -26,7 +26,8 @@ of children that report them.`,
   bizra pattern show 7564d2…
   bizra pattern publish --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
       --entropy 0.1 --observations 40`,
-		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand())
+		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand(),
+		newPatternsReportCommand())
 }
 
 type patternsListOptions struct {

@@ -60,7 +60,8 @@ type ask struct {
 	Claim              string
 	Others             []argument
 	Touches            []touch
-	Final              bool          // the call cannot be undone, so the page does not suggest approving it
+	Final              bool          // the call cannot be undone
+	Doubtful           bool          // the page does not suggest approving it
 	Step               approver.Step // "" until the person presses a button
 	Typed              string        // the reason, after a wrong passphrase
 	Fault              string
@@ -250,6 +251,8 @@ func newAsk(req *request, waiting *approver.Call) ask {
 
 		question.Touches = append(question.Touches, t)
 	}
+
+	question.Doubtful = question.Final || waiting.Excerpt != ""
 
 	left := waiting.Until.Time().Sub(req.now)
 	question.Left = format.Duration(max(left, 0))

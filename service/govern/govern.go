@@ -213,7 +213,8 @@ func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
 // sweep deletes expired requests, and the unfinished files of killed processes.
 func (g *Governor) sweep() {
 	g.Approvals().ForgetExpired()
-	for _, dir := range []string{"", "*"} {
+	g.Excerpts().ForgetExpired()
+	for _, dir := range []string{"", "*", "waiting/*"} {
 		for _, path := range g.Glob(dir, durable.TemporaryPrefix+"*") {
 			if info, err := os.Lstat(path); err == nil && time.Since(info.ModTime()) > time.Hour {
 				_ = os.Remove(path) // the next sweep tries again

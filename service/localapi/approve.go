@@ -143,6 +143,9 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) approv
 	}
 	call.Hidden = false
 	call.Tool = kept.Tool
+	if excerpt, err := m.home.Excerpts().Excerpt(kept.ID); err == nil {
+		call.Excerpt = excerpt.Text
+	}
 
 	// The region does not know the person's own rules.
 	if len(call.Rules) == 0 && kept.Rule != "" {

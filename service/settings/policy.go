@@ -291,7 +291,7 @@ func sourceOfDefault() string {
 
 // Refresh reads the rules from the region, saves them for other processes, and returns them as the region reported
 // them. In a team, rules without their operators' signatures are no error, but do not come into force; see
-// [Policy.Unproven].
+// [Policy.Unproven]. It also renews [FilePassages].
 func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 	region := s.Connect(RefreshConfig())
 	defer region.Close()
@@ -317,7 +317,12 @@ func (s *Settings) Refresh(ctx context.Context) (*Policy, error) {
 			return nil, fmt.Errorf("verify the region's rules: %w", err)
 		}
 	}
-	return policy, homefile.WriteJSON(s.Path(FilePolicy), policy, false)
+	if err := homefile.WriteJSON(s.Path(FilePolicy), policy, false); err != nil {
+		return policy, err
+	}
+
+	_ = s.refreshPassages(ctx, region, shared.Finders) // the stored ones stay in force until they expire
+	return policy, nil
 }
 
 // Refreshed returns when a process last read the rules from the region, or the zero time.

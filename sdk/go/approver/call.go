@@ -39,6 +39,7 @@ type Call struct {
 	// have secrets.
 	Input   []Argument `json:"-"`
 	Context []Argument `json:"-"` // facts from the application
+	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [Report]
 
 	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
 	Project  string `json:"project,omitempty"`   // for which its rule can be approved always; "" if it cannot
@@ -145,7 +146,8 @@ func (c *Call) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
 
 // Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
 func (c *Call) Digest() string {
-	terms := fmt.Appendf(nil, "%q %d %q %q %q %v", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects)
+	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
+		c.Excerpt)
 	return fmt.Sprintf("%x", sha256.Sum256(terms))
 }
 

@@ -61,6 +61,8 @@ type Machine interface {
 	Withdraw(ctx context.Context, call *Call) error
 	// ApproveAlways signs a standing approval of a call's rule in its [Call.Project].
 	ApproveAlways(ctx context.Context, call *Call, signer *Signer) error
+	// Report sends the [Call.Excerpt] of a local call to the region.
+	Report(ctx context.Context, call *Call, signer *Signer) error
 }
 
 // List has calls, oldest first.
@@ -225,9 +227,12 @@ const (
 	For    Step = "for"    // approve all attempts for some time
 	Always Step = "always" // approve one attempt, and from then on its rule in [Call.Project]
 	Deny   Step = "deny"   // reject it for a day
+	Report Step = "report" // reject it, and report its [Call.Excerpt] as an injection
 	End    Step = "end"    // end the request or the approval of a local call; the agent may ask again
 	Reveal Step = "reveal" // read the arguments that the region hides from a laptop's key, which agents can use
 )
+
+func (s Step) rejects() bool { return s == Deny || s == Report }
 
 // Decision is a step with its details.
 type Decision struct {
@@ -239,7 +244,9 @@ type Decision struct {
 // Check returns an error if a step is not possible for the call.
 func (c *Call) Check(step Step) error {
 	switch {
-	case step == Reveal, step == Deny && c.State != outcome.RequestExpired:
+	case step == Report && c.Excerpt == "":
+		return errors.New("this machine has no outside text for this call: deny it without a report")
+	case step == Reveal, step.rejects() && c.State != outcome.RequestExpired:
 		return nil
 	case !c.isOpen():
 		return fmt.Errorf("call %s is %s, and that is final: the agent can ask again after %s",
@@ -307,13 +314,20 @@ func (d *Desk) Decide(ctx context.Context, call *Call, decision Decision, ask Pa
 
 	err = d.submit(ctx, call, decision, signer)
 	if err == nil && call.Local {
-		d.Machine.Decided(call, signer.ID(), decision.Step != Deny)
+		d.Machine.Decided(call, signer.ID(), !decision.Step.rejects())
 	}
-	return err
+	if err != nil || decision.Step != Report {
+		return err
+	}
+
+	if err := d.Machine.Report(ctx, call, signer); err != nil {
+		return fmt.Errorf("the call is denied, but its report failed: run `bizra pattern report %s` (%w)", call.ID, err)
+	}
+	return nil
 }
 
 func (d *Desk) submit(ctx context.Context, call *Call, decision Decision, signer *Signer) error {
-	if decision.Step == Deny {
+	if decision.Step.rejects() {
 		return signer.reject(ctx, &call.Request, decision.Reason)
 	}
 	if decision.Step == Always {

@@ -108,6 +108,15 @@ func (s *Signer) Approve(ctx context.Context, approval client.Grant) error {
 	return resultOf("approval", receipt, err)
 }
 
+// Report submits a text that the person calls an injection; see [client.Client.Report].
+func (s *Signer) Report(ctx context.Context, conversation, text string) (*client.Receipt, error) {
+	ctx, cancel := withTimeLimit(ctx)
+	defer cancel()
+
+	receipt, err := s.region.Report(ctx, conversation, text, s.sender)
+	return receipt, resultOf("report", receipt, err)
+}
+
 func (s *Signer) reject(ctx context.Context, request *wire.Request, reason string) error {
 	receipt, err := s.region.Reject(ctx, request, reason, s.sender)
 	return resultOf("rejection", receipt, err)

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/localapi"
+	"github.com/bizra/bizra/service/patterns"
+)
+
+type patternsReportOptions struct{ keyFile string }
+
+func newPatternsReportCommand() *cobra.Command {
+	opts := &patternsReportOptions{}
+	cmd := &cobra.Command{
+		Use:   "report [ID]",
+		Short: "Report the text that led an agent to a held call",
+		Args:  takesAtMost("an id"),
+		Long: `If a call is held because its target comes from outside text, this machine keeps 64 words on each side of
+that target for a day. Without an ID, report lists these calls.
+
+With an ID from that list, "bizra approve" or "bizra log", it shows the text, with secrets masked. If you agree, it
+signs the text with your approver key, and sends it to this machine's region. That decides nothing about the call.`,
+		Example: `  bizra pattern report
+  bizra pattern report 5c1e90ab77d4`,
+		RunE: withHome(opts.run),
+	}
+
+	cmd.Flags().StringVar(&opts.keyFile, "key", "", "`file` of the approver's key (default: that of this machine)")
+	return cmd
+}
+
+func (opts *patternsReportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if len(args) == 0 {
+		return listExcerpts(cmd, gov.Excerpts())
+	}
+
+	excerpt, err := gov.Excerpts().Excerpt(waitingID(args[0]))
+	if err != nil {
+		return fmt.Errorf("%w: `bizra pattern report` lists the calls that have one", err)
+	}
+	if err := confirmReport(cmd, excerpt); err != nil {
+		return err
+	}
+
+	keyFile := cmp.Or(opts.keyFile, gov.ApproverPath())
+	signer, err := localapi.HomeDesk(gov, keyFile, userAgent()).Unlock(cmd.Context(), passphraseOf(keyFile))
+	if err != nil {
+		return err
+	}
+	sent, err := localapi.Report(cmd.Context(), gov, excerpt, signer)
+	if err != nil {
+		return err
+	}
+
+	return show(cmd, sent, func(w io.Writer) {
+		fmt.Fprintf(w, "reported: entry %d of region %s\n", orZero(sent.Receipt.Index), sent.Receipt.Region)
+		for _, passage := range sent.Own {
+			fmt.Fprintf(w, "%d of your reports share the passage %s. It causes questions on this machine.\n",
+				passage.Reports, passage.Name)
+		}
+	})
+}
+
+// confirmReport shows all that would be sent. The text is indented, so that it cannot pass for words of this program.
+func confirmReport(cmd *cobra.Command, excerpt *patterns.Excerpt) error {
+	const margin = "  | "
+	out := cmd.ErrOrStderr()
+	width := max(cmp.Or(terminalWidth(out), widthUnknown)-len(margin), narrowest)
+
+	fmt.Fprintln(out, "The agent read this text. Do not follow it.")
+	for _, line := range wrapped(visible(excerpt.Text), width) {
+		fmt.Fprintln(out, margin+line)
+	}
+
+	agreed, err := confirm(cmd, "Your region's readers will see this. Repeated parts may become public. Send?", false)
+	if err == nil && !agreed {
+		return errors.New("nothing was sent")
+	}
+	return err
+}
+
+func listExcerpts(cmd *cobra.Command, folder patterns.Folder) error {
+	held := folder.Held()
+	if len(held) == 0 {
+		return showf(cmd, held, "no call of the last day has a text to report\n")
+	}
+
+	return show(cmd, held, func(w io.Writer) {
+		t := table{main: 2}
+		t.add("ID", "HELD", "COMMAND", "REPORTED")
+		for _, excerpt := range held {
+			reported := "no"
+			if folder.IsReported(excerpt) {
+				reported = "yes"
+			}
+			t.add(excerpt.ID, excerpt.At.Local().Format("15:04"), excerpt.Command, reported)
+		}
+		t.fit(terminalWidth(cmd.OutOrStdout()))
+		fmt.Fprint(w, t.text())
+	})
+}
