@@ -71,7 +71,7 @@ type Guard struct {
 	labels    map[string][]string
 	readFiles bool
 	visit     func(path string, runs bool) // see [Guard.Visit]
-	started   *shell.Started               // see [Guard.Programs]
+	started   *shell.Started               // see [Guard.Trace]
 }
 
 // New returns a guard.
@@ -147,22 +147,6 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 	return unplaced
 }
 
-// Programs is like [Guard.Examine], and also returns the sorted base names of the programs that the call starts,
-// through wrappers and scripts too. complete is false if it runs a command whose name the guard cannot find out.
-// What a program starts by itself is not seen.
-func (g *Guard) Programs(c Call) (found []Finding, names []string, complete bool) {
-	listing := *g
-	listing.started = &shell.Started{}
-	found = listing.Examine(c)
-
-	unfollowed := slices.ContainsFunc(found, func(f Finding) bool {
-		f.Labels = ""
-		return f.Effect == everything
-	})
-	slices.Sort(listing.started.Names)
-	return found, slices.Compact(listing.started.Names), !unfollowed && !listing.started.Incomplete
-}
-
 // follow follows a call in a new shell, see [shell.Call.Cautious].
 func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	home := place.Unix(call.Home)
@@ -198,6 +182,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	}
 
 	s.Exit()
+	traceAddresses(s)
 	if s.Panicked {
 		// It comes first, so that it is shown even if the call has other unknown code.
 		s.Findings = slices.Insert(s.Findings, 0, shell.Finding{Effect: everything, Part: panickedPart})

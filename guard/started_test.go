@@ -23,7 +23,8 @@ func TestProgramsOfACall(t *testing.T) {
 		"curl":    {callWith("run_python", "code", `import os; os.system("curl x")`)},
 	} {
 		for _, call := range calls {
-			if _, got, complete := guard.New(guard.Config{}).Programs(call); !complete || strings.Join(got, " ") != want {
+			trace := guard.New(guard.Config{}).Trace(call)
+			if got, complete := trace.Programs, trace.Complete; !complete || strings.Join(got, " ") != want {
 				t.Errorf("%s %v: %q, complete: %v; want %q", call.Tool, call.Input, got, complete, want)
 			}
 		}
@@ -41,7 +42,8 @@ func TestNoProgramHides(t *testing.T) {
 		`awk 'BEGIN{system("frob x")}'`, `(frob() { :; }); frob`, `frob() { :; }; command frob`, `alias frob=ls; frob`,
 		`echo ${X:-$(frob)}`, `source <(make-it)`, `git -c alias.x='!frob' x`, strings.Repeat("ls;", 4000) + "frob",
 	} {
-		_, got, complete := guard.New(guard.Config{}).Programs(callWith("Bash", "command", command))
+		trace := guard.New(guard.Config{}).Trace(callWith("Bash", "command", command))
+		got, complete := trace.Programs, trace.Complete
 		if complete && !slices.Contains(got, "frob") {
 			t.Errorf("%.80s runs only %q, want frob or an incomplete list", command, got)
 		}

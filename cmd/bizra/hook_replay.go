@@ -37,6 +37,9 @@ func newHookTestCommand() *cobra.Command {
 A line is an event, or has the event in its member "event" and a name for it in "id". Its member "files" can bring
 files, which are laid over the disk: {"package.json": "…"}. Their names are relative to the event's folder.
 
+Prompts and results count for the later calls of their session. Such a call also gets "targets", and a "reason" if one
+of them comes from outside text. A call that has a result counts as approved.
+
 Nothing is recorded, no node is needed, and the folders of the events need not exist. If they do, the guard reads them
 as the hook does. The hook denies an event that it cannot read. If no line is an event, the exit code is 1.`,
 		Example: `  bizra hook test events.jsonl

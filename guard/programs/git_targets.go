@@ -248,7 +248,9 @@ func (r *repository) localBranches() []string {
 
 // addressesOf returns the name of a remote and its URLs.
 func (r *repository) addressesOf(remote string) []string {
-	return slices.Concat([]string{remote}, r.settings("remote."+remote+".url"), r.settings("remote."+remote+".pushurl"))
+	configured := slices.Concat(r.settings("remote."+remote+".url"), r.settings("remote."+remote+".pushurl"))
+	r.UsesRemotes(configured)
+	return append([]string{remote}, configured...)
 }
 
 // settings returns the values of a setting: those of the repository, then those that the call has given it.
@@ -292,6 +294,9 @@ func touchHubRepository(sh *shell.Shell, before int, args []string) {
 		addresses = []string{name}
 	default:
 		addresses = []string{cmp.Or(sh.Get("GH_HOST"), "github.com") + "/" + name}
+	}
+	if sh.Get("GH_HOST") == "" {
+		sh.UsesRemotes(addresses)
 	}
 	sh.Locate(before, addresses)
 }

@@ -197,6 +197,7 @@ func upload(sh *shell.Shell, args []string, in string) string {
 		examineRemoteCopy(sh, ops[:len(ops)-1], last(ops))
 	}
 	if isSocket && isRemoteHost(first(ops)) {
+		sh.SendsTo(first(ops))
 		reportOutsideFiles(sh, in, first(ops), effect.Personal)
 	}
 
@@ -241,6 +242,7 @@ func followTransfers(sh *shell.Shell, name string, ops []string) {
 		if isDownload {
 			followDownload(sh, from, to)
 		} else if from != "" && (alwaysSends || strings.Contains(to, ":")) {
+			sh.SendsTo(to)
 			sendSecret(sh, from, to)
 		}
 	}

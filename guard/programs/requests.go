@@ -182,6 +182,10 @@ func fetch(sh *shell.Shell, args []string, in string) string {
 
 // reportSent reports the files and secrets that a request carries to another machine.
 func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
+	if r.changing() || len(r.bodies) > 0 || mark.Has(strings.Join(r.headers, " ")) {
+		sh.SendsTo(r.url)
+	}
+
 	pays := r.pays()
 	for _, body := range r.bodies {
 		if pays {

@@ -199,6 +199,9 @@ func (h *host) Send(address, body string) {
 	if isLocal(address) {
 		return
 	}
+	if body != "" {
+		h.SendsTo(address)
+	}
 	h.Sent(address, address)
 	h.Sent(body, address)
 }

@@ -2,10 +2,28 @@ package shell
 
 import "github.com/bizra/bizra/guard/mark"
 
-// Started collects the programs that a call starts. A nil Started collects nothing.
+// Started collects the programs and the connections that a call starts. A nil Started collects nothing.
 type Started struct {
 	Names      []string
 	Incomplete bool // the call may start others, whose names the guard could not find out
+
+	Destinations []string // addresses that get data or are changed
+	Links        []string // addresses that are read
+	Remotes      []string // addresses of git repositories, which may be among both
+}
+
+// SendsTo notes addresses that get data, even if that is too ordinary to report.
+func (c *Call) SendsTo(addresses ...string) {
+	if c.Started != nil {
+		c.Started.Destinations = append(c.Started.Destinations, addresses...)
+	}
+}
+
+// UsesRemotes notes the addresses of git repositories.
+func (c *Call) UsesRemotes(addresses []string) {
+	if c.Started != nil {
+		c.Started.Remotes = append(c.Started.Remotes, addresses...)
+	}
 }
 
 // LoseTrack notes that the call runs commands that the guard cannot read.

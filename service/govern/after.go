@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -17,7 +18,15 @@ func (g *Governor) After(ctx context.Context, call *Call, result Result) error {
 	}
 
 	return g.report(ctx, call, func(ctx context.Context, current *Governor) error {
-		if err := current.after(ctx, withDeclaration(current.Tools(), call), result); err != nil {
+		declared := withDeclaration(current.Tools(), call)
+		err := current.after(ctx, declared, result)
+
+		// This comes second, so that a call which is judged afterward is not rated by its own result. The gateway has
+		// no input here, and calls [Governor.Read].
+		if call.Event != EventGateway {
+			err = cmp.Or(err, current.learnResult(ctx, declared, result.Output))
+		}
+		if err != nil {
 			return err
 		}
 		return current.Outbox().SubmitNow(ctx)
@@ -126,6 +135,7 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 	}
 	report.warning = loopWarning(turn, call.Tool)
 	report.finished = pending
+	g.acceptTargets(tx, pending)
 
 	if call.ID != "" {
 		tx.PutAnswer(report.key, store.Answer{Record: pending.Record})
@@ -159,6 +169,7 @@ func (p *pendingCall) correct(ran *pendingCall) {
 	p.Private = p.Private || ran.Private
 	p.Data.Input = ran.Data.Input
 	p.Data.Effects = ran.Data.Effects
+	p.Data.Targets = ran.Data.Targets
 	p.Data.Cleared = ran.Data.Cleared
 	p.Data.Amounts = ran.Data.Amounts
 	p.Data.OperationType = ran.Data.OperationType

@@ -18,6 +18,8 @@ import (
 func (g *Governor) enforce(ctx context.Context, att *attempt) (Decision, error) {
 	ruled := att.ruled
 	switch {
+	case ruled.ratingErr != nil:
+		return Decision{}, ruled.ratingErr
 	case g.Config.Mode == settings.Observe, ruled.Verdict == effect.Allow && len(ruled.limits()) == 0:
 		return g.allow(), nil
 	case ruled.Verdict == effect.Deny:
@@ -108,7 +110,7 @@ func (j *RuleDecision) reason() string {
 	if j.Part != "" {
 		part = "`" + calltext.OneLine(j.Part, partShownMax) + "`"
 	}
-	return strings.TrimSpace(fmt.Sprintf("The rule %s %s %s. %s", j.Rule, verb, part, j.Message))
+	return strings.TrimSpace(fmt.Sprintf("The rule %s %s %s. %s", j.Rule, verb, part, j.Explanation()))
 }
 
 // sentence ends a message of the region with one period, whether or not it has one.

@@ -196,6 +196,7 @@ func (g *Governor) Drain(ctx context.Context, report func(error)) error {
 			g.storeLateDenials(ctx)
 			g.endAbandoned(ctx)
 			g.recordOverdue(ctx, time.Now())
+			g.forgetOrigins(ctx)
 			g.sweep()
 		},
 		Refreshed: func() { periodic.Wake(refreshed) },

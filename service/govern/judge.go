@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/calltext"
@@ -67,6 +68,10 @@ type RuleDecision struct {
 	Counted []*effect.Rule   // toward whose limits the call counts
 	Trials  []*effect.Rule   // on trial, which would have denied or asked
 
+	Rating    origin.Rating  // must not leave the machine
+	Targets   effect.Targets // its counts, for the proof
+	ratingErr error          // the store could not be read
+
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
 
@@ -83,14 +88,41 @@ func (j *Judge) Judge(c guard.Call) RuleDecision {
 
 // judge decides about a tool call.
 func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
-	findings, programs, complete := j.guard.Programs(call)
+	traced := j.trace(call, about.ofSDK)
 	about.Programs = func() ([]string, error) {
-		if !complete {
+		if !traced.Complete {
 			return nil, errors.New("it is not clear which programs the call runs: write their names out")
 		}
-		return programs, nil
+		return traced.Programs, nil
 	}
-	return j.byAllLayers(about, findings, func(g *guard.Guard) []guard.Finding { return g.Examine(call) })
+
+	rating, err := about.ratingOf(traced)
+	counts := countsOf(rating)
+	withOrigin := func(findings []guard.Finding) []guard.Finding {
+		if counts.Noise == 0 {
+			return findings
+		}
+		return traced.Mark(findings)
+	}
+
+	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(call)) }
+	ruled := j.byAllLayers(about, withOrigin(traced.Findings), examine)
+	ruled.Rating = rating
+	ruled.Targets = counts
+	ruled.ratingErr = err
+	return ruled
+}
+
+// ratingOf rates a call that acts or opens a link. Most calls do neither, and need no store.
+func (s *subject) ratingOf(call *origin.Call) (origin.Rating, error) {
+	if s.rate == nil {
+		return origin.Rating{}, nil
+	}
+	targets := call.Targets()
+	if len(targets) == 0 && !call.Acts() {
+		return origin.Rating{}, nil
+	}
+	return s.rate(targets)
 }
 
 // decide decides about work whose effects need no guard.
@@ -112,6 +144,7 @@ type Machine struct {
 	Who     *effect.Who             // with nil, every rule that names agents applies
 	Now     time.Time               // zero is the present
 	Earlier []condition.EarlierCall // see [Judge.AsEarlier]
+	Origins *Origins                // see [Judge.Ran]; with nil, no target is rated
 
 	// Fits reports whether a rule's limit has room for an amount. It may be asked several times about one call, so it
 	// must not count: see [RuleDecision.Counted]. With nil, nothing is used yet.
@@ -122,7 +155,11 @@ type Machine struct {
 func (j *Judge) JudgeCall(c *Call, m Machine) RuleDecision {
 	call := m.call(withDeclaration(j.tools, c))
 	facts := c.facts(cmp.Or(m.Now, time.Now()), func() ([]condition.EarlierCall, error) { return m.Earlier, nil })
-	return j.judge(&subject{Facts: facts, who: m.Who, project: call.Project, fits: m.Fits}, call)
+	about := &subject{Facts: facts, who: m.Who, project: call.Project, fits: m.Fits}
+	if m.Origins != nil {
+		about.rate = func(targets []origin.Target) (origin.Rating, error) { return m.Origins.memory.Rate(targets), nil }
+	}
+	return j.judge(about, call)
 }
 
 func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
@@ -136,6 +173,10 @@ func (g *Governor) subjectOf(call *Call) *subject {
 		Facts:   call.facts(time.Now(), earlier),
 		who:     g.Outbox().Who(g.AgentID(call.Agent)),
 		project: settings.ProjectOf(call.Folder),
+		ofSDK:   call.isOfSDK(),
+		rate: func(targets []origin.Target) (origin.Rating, error) {
+			return g.rate(call.conversationName(), targets)
+		},
 	}
 }
 
@@ -212,10 +253,11 @@ func newLine(call *Call, ruled *RuleDecision, at time.Time) *store.LogLine {
 		Declared:     call.Declared,
 		Definition:   call.Definition,
 		Effects:      ruled.Effects,
+		Targets:      ruled.Targets,
 		Main:         ruled.Main,
 		Decision:     ruled.Verdict,
 		Rule:         ruled.Rule,
-		Message:      ruled.Message,
+		Message:      ruled.Explanation(),
 		Trials:       trials,
 		Part:         ruled.Part,
 	}

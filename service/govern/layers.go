@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/condition"
@@ -26,6 +27,9 @@ type subject struct {
 	who     *effect.Who
 	project string                         // root folder; "" has no layer
 	fits    func(*effect.Rule, int64) bool // see [Machine.Fits]
+
+	ofSDK bool                                         // see [origin.Call.OfSDK]
+	rate  func([]origin.Target) (origin.Rating, error) // may be nil
 }
 
 // judgment is the work on one decision.

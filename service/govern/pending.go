@@ -32,7 +32,8 @@ type pendingCall struct {
 	Overdue    bool            `json:"overdue,omitempty"` // it has a record; see [Governor.recordOverdue]
 	Private    bool            `json:"private,omitempty"` // the result may have the words of a memory
 	Against    string          `json:"against,omitempty"` // rule that forbids the call
-	Data       outbox.StepData `json:"data"`              // data of the transition to computing
+	Noisy      *noisyTargets   `json:"noisy,omitempty"`
+	Data       outbox.StepData `json:"data"` // data of the transition to computing
 
 	Request   *approval.Request `json:"request,omitempty"`  // of a call that was submitted ahead
 	Checked   []string          `json:"checked,omitempty"`  // the rules for which it was

@@ -92,6 +92,7 @@ func (g *Governor) newPendingCall(att *attempt) *pendingCall {
 func (g *Governor) pendingWithStep(att *attempt, first *outbox.StepData) *pendingCall {
 	first.Tool = att.call.Tool
 	first.Effects = att.ruled.Effects
+	first.Targets = att.ruled.Targets
 	first.Cleared = att.ruled.Cleared
 	first.Amounts = att.ruled.Amounts
 	first.Meta = g.metaOf(att, first.Meta.Description)
@@ -109,6 +110,7 @@ func (g *Governor) pendingWithStep(att *attempt, first *outbox.StepData) *pendin
 		Against:    att.ruled.Rule,
 		Private:    att.ruled.private,
 		Owner:      g.owner,
+		Noisy:      g.noisyTargetsOf(att),
 		Data:       *first,
 	}
 }

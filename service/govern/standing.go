@@ -93,6 +93,7 @@ func (g *Governor) useStanding(ctx context.Context, att *attempt) bool {
 	}
 
 	att.line.Standing = true
+	att.pending.Noisy = nil // nobody has seen these targets
 	g.endWait(ctx, att)
 	return true
 }

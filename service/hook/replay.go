@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,6 +29,8 @@ type Replayed struct {
 	Verdict effect.Verdict  `json:"decision"`
 	Rule    string          `json:"rule"`
 	Effects []effect.Effect `json:"effects"`
+	Targets effect.Targets  `json:"targets,omitzero"`
+	Reason  string          `json:"reason,omitempty"` // only if a target is noise
 
 	Problem string `json:"-"` // why the event cannot be read
 }
@@ -35,15 +38,18 @@ type Replayed struct {
 // Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in
 // is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
 // empty. Without an id, it uses the line's number.
+//
+// Prompts and results are allowed, and count for the later calls of their session; see [govern.Judge.Ran].
 func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 	r := bufio.NewReader(in)
+	sessions := &recentSessions{}
 	for number := 1; ; number++ {
 		line, err := govern.ReadLine(r, agentcli.EventBytesMax)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return fmt.Errorf("read line %d: %w", number, err)
 		}
 		if len(bytes.TrimSpace(line)) > 0 {
-			got := replay(j, line)
+			got := replay(j, sessions, line)
 			got.ID = cmp.Or(got.ID, strconv.Itoa(number))
 			if err := each(got); err != nil {
 				return err
@@ -56,7 +62,34 @@ func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 	}
 }
 
-func replay(j *govern.Judge, line []byte) Replayed {
+// recentSessionsMax limits the sessions whose events may alternate in a file. Each takes at most 4 MB.
+const recentSessionsMax = 256
+
+// recentSessions has the sessions of a file. The one with the newest event comes last.
+type recentSessions []recentSession
+
+type recentSession struct {
+	id      string
+	origins *govern.Origins
+}
+
+func (all *recentSessions) originsOf(id string) *govern.Origins {
+	session := recentSession{id: id}
+	if at := slices.IndexFunc(*all, func(other recentSession) bool { return other.id == id }); at >= 0 {
+		session = (*all)[at]
+		*all = slices.Delete(*all, at, at+1)
+	} else {
+		session.origins = govern.NewOrigins()
+	}
+
+	if len(*all) == recentSessionsMax {
+		*all = slices.Delete(*all, 0, 1)
+	}
+	*all = append(*all, session)
+	return session.origins
+}
+
+func replay(judge *govern.Judge, sessions *recentSessions, line []byte) Replayed {
 	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
@@ -77,15 +110,29 @@ func replay(j *govern.Judge, line []byte) Replayed {
 		got.Problem = err.Error()
 		return got
 	}
-	if e.Kind != agentcli.BeforeTool {
-		return got
-	}
 
-	v := j.JudgeCall(CallOf(e), recordedMachine(e, files))
-	got.Verdict = v.Verdict
-	got.Rule = v.Rule
-	got.Effects = append(got.Effects, v.Effects...)
+	machine := recordedMachine(e, files)
+	machine.Origins = sessions.originsOf(e.Session)
+	switch e.Kind {
+	case agentcli.Prompt:
+		machine.Origins.Prompt(e.Prompt)
+	case agentcli.AfterTool:
+		judge.Ran(CallOf(e), machine, resultOf(e, &agentcli.Answer{}).Output)
+	case agentcli.BeforeTool:
+		got.take(judge.JudgeCall(CallOf(e), machine))
+	default:
+	}
 	return got
+}
+
+func (r *Replayed) take(ruled govern.RuleDecision) {
+	r.Verdict = ruled.Verdict
+	r.Rule = ruled.Rule
+	r.Effects = append(r.Effects, ruled.Effects...)
+	r.Targets = ruled.Targets
+	if ruled.Targets.Noise > 0 {
+		r.Reason = ruled.Explanation()
+	}
 }
 
 // recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or

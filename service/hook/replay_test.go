@@ -142,7 +142,7 @@ func FuzzReplay(f *testing.F) {
 	f.Add([]byte(`{"id":7,"event":` + harmless + `}`))
 	j := govern.NewJudge(settings.DefaultPolicy())
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if got := replay(j, line); got.Problem != "" && got.Verdict != effect.Deny {
+		if got := replay(j, &recentSessions{}, line); got.Problem != "" && got.Verdict != effect.Deny {
 			t.Errorf("%q cannot be read, and is answered %s", line, got.Verdict)
 		}
 	})

@@ -40,6 +40,7 @@ type StepData struct {
 	Reason        string           `json:"reason,omitempty"`
 	Input         any              `json:"input"`
 	Effects       []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
+	Targets       effect.Targets   `json:"targets,omitzero"`
 	Tool          string           `json:"tool,omitempty"`
 	Cleared       []string         `json:"cleared,omitempty"` // ids of the conditions that were false
 	Amounts       map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument

@@ -30,6 +30,9 @@ CREATE TABLE answers (key TEXT NOT NULL UNIQUE, record TEXT NOT NULL, said TEXT 
 CREATE TABLE earlier (session TEXT NOT NULL, record TEXT NOT NULL, key TEXT NOT NULL, tool TEXT NOT NULL,
 	millis INTEGER NOT NULL, args TEXT NOT NULL, result TEXT NOT NULL, UNIQUE (record, session));
 CREATE INDEX earlier_session ON earlier (session);
+CREATE TABLE origins (conversation TEXT NOT NULL, part INTEGER NOT NULL, data BLOB, UNIQUE (conversation, part));
+CREATE TABLE conversations (name TEXT PRIMARY KEY, millis INTEGER NOT NULL, bytes INTEGER NOT NULL);
+CREATE INDEX conversations_millis ON conversations (millis);
 CREATE TABLE turns (session TEXT PRIMARY KEY, turn TEXT NOT NULL);
 CREATE TABLE outbox (seq INTEGER PRIMARY KEY AUTOINCREMENT, agent TEXT NOT NULL, session TEXT NOT NULL,
 	item TEXT NOT NULL, steps TEXT NOT NULL);

@@ -47,6 +47,7 @@ type LogLine struct {
 	Why          string              `json:"why,omitempty"`        // why it went to that backend
 	Audit        *client.Audit       `json:"audit,omitempty"`
 	Effects      []effect.Effect     `json:"effects,omitempty"`
+	Targets      effect.Targets      `json:"targets,omitzero"`
 	Main         *effect.Effect      `json:"main,omitempty"` // effect that the rule matched, or the most severe one
 	Decision     effect.Verdict      `json:"decision,omitempty"`
 	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced

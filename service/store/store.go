@@ -3,8 +3,8 @@
 //
 // Several processes may use a store at once. A transaction survives the end of its process. One that adds to the
 // outbox also survives a crash of the machine. An agent may find a way to write the file, so nothing in it may allow a
-// call; the one exception is [Tx.Earlier]. Unlike the index of calls, the store cannot be rebuilt, and it is never
-// deleted because of damage.
+// call; the exceptions are [Tx.Earlier] and [Tx.Origins]. Unlike the index of calls, the store cannot be rebuilt, and
+// it is never deleted because of damage.
 package store
 
 import (

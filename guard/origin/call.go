@@ -1,0 +1,273 @@
+package origin
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/address"
+	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/match"
+)
+
+const (
+	targetsMax     = 1000 // of one call; one [Unrated] target stands for the rest
+	nameLettersMin = 3    // fewer make an id, a date or an amount
+)
+
+// Call is a tool call with what the guard has found out about it.
+type Call struct {
+	guard.Call
+	guard.Trace
+	OfSDK bool // the tool is an application's own, even if an agent CLI has one with its name
+}
+
+// class says how the arguments and the results of a tool are read.
+type class int
+
+const (
+	foreign   class = iota // of an MCP server or an application
+	command                // a shell
+	web                    // an agent CLI's tool that fetches or searches
+	builtIn                // an agent CLI's tool that stays on this machine
+	retelling              // returns a model's words, which may repeat outside text and so vouch for nothing
+)
+
+// Tools of agent CLIs, in lower case and without "_". The guard knows the others.
+var (
+	webTools       = strings.Fields("webfetch websearch googlewebsearch codesearch")
+	retellingTools = strings.Fields(`task agent taskoutput taskget tasklist todoread todowrite sendmessage spawnagent
+		sendinput waitagent closeagent readagent invokeagent bashoutput readbash writestdin`)
+	builtInTools = strings.Fields(`killshell killbash stopbash slashcommand lsp enterworktree exitworktree croncreate
+		cronlist schedulewakeup structuredoutput reportintent askuser requestuserinput savememory activateskill`)
+)
+
+var (
+	readingVerbs  = strings.Fields("get read search list check find view browse fetch query")
+	fetchers      = strings.Fields("curl wget http https xh httpie lynx w3m")
+	linkArguments = strings.Fields("url urls uri link href")
+)
+
+func (c *Call) class() class {
+	name := strings.ToLower(strings.ReplaceAll(c.Tool, "_", ""))
+	kind := guard.BuiltInKind(c.Tool, c.Input)
+	isOwn := c.OfSDK || c.Declared != nil
+
+	switch {
+	case guard.IsMemoryTool(c.Tool), !isOwn && match.In(name, retellingTools...):
+		return retelling
+	case kind == "shell":
+		return command
+	case isOwn:
+		return foreign
+	case match.In(name, webTools...):
+		return web
+	case kind != "", match.In(name, builtInTools...):
+		return builtIn
+	}
+	return foreign
+}
+
+// readsOutside reports whether strangers may have written the call's result.
+func (c *Call) readsOutside() bool {
+	return c.class() == foreign || c.class() == web || match.Any(c.Programs, fetchers...) ||
+		match.Any(c.Programs, "gh", "glab")
+}
+
+// isAct reports whether an effect of the call changes or sends something beyond this machine.
+func (c *Call) isAct(finding guard.Finding) bool {
+	if finding.Does == effect.Read {
+		return false
+	}
+	if c.class() != foreign {
+		return finding.Where == effect.Remote
+	}
+
+	// The guard calls get_balance unknown. The name of the server says nothing about the tool.
+	name := c.Tool[strings.LastIndex(c.Tool, "__")+1:]
+	return finding.What != effect.UnknownThing || !match.Any(act.Words(name), readingVerbs...)
+}
+
+// Acts reports whether the call changes or sends something beyond this machine. It may have no targets.
+func (c *Call) Acts() bool { return slices.ContainsFunc(c.Findings, c.isAct) }
+
+// Mark returns findings of a call that has noise. Its acts get [effect.Outside], and come first so that a proof has
+// room for them. A call that only opens a link sends data with it.
+func (c *Call) Mark(findings []guard.Finding) []guard.Finding {
+	var acts, others []guard.Finding
+	for _, finding := range findings {
+		if c.isAct(finding) {
+			finding.Origin = effect.Outside
+			acts = append(acts, finding)
+		} else {
+			others = append(others, finding)
+		}
+	}
+
+	if len(acts) == 0 {
+		sends := effect.Effect{Does: effect.Send, What: effect.Data, Where: effect.Remote, Origin: effect.Outside}
+		acts = append(acts, guard.Finding{Effect: sends})
+	}
+	return append(acts, others...)
+}
+
+// Targets returns what the call acts on or opens, each once.
+func (c *Call) Targets() []Target {
+	list := &targetList{has: map[Target]bool{}}
+	switch {
+	case c.class() != foreign:
+		c.addDestinations(list)
+	case c.Acts():
+		c.addArguments(list)
+	default:
+		c.addLinkArguments(list)
+	}
+
+	if list.cut {
+		return append(list.targets, Target{Kind: Unrated})
+	}
+	return list.targets
+}
+
+func (c *Call) addArguments(list *targetList) {
+	arguments, complete := c.arguments()
+	list.cut = !complete
+
+	for _, argument := range arguments {
+		found := addresses(argument, evidentHost)
+		for _, text := range found {
+			list.add(Target{Kind: Address, Text: text})
+		}
+		if len(found) == 0 && isShort(argument) && count(argument, unicode.IsLetter) >= nameLettersMin {
+			list.add(Target{Kind: Name, Text: argument})
+		}
+	}
+}
+
+func (c *Call) addLinkArguments(list *targetList) {
+	links := &leaves{bytesLeft: TextBytesMax}
+	for _, name := range slices.Sorted(maps.Keys(c.Input)) {
+		isDeclared := c.Declared != nil && c.Declared.Arguments[name] == "url"
+		if isDeclared || match.In(strings.ToLower(name), linkArguments...) {
+			links.collect(c.Input[name])
+		}
+	}
+
+	list.cut = links.bytesLeft < 0
+	for _, link := range links.texts {
+		list.addLink(link)
+	}
+}
+
+// addDestinations adds the hosts that a command sends to or opens, and the recipients of its mail.
+func (c *Call) addDestinations(list *targetList) {
+	var written []string
+	if c.Acts() {
+		script, _ := guard.Subject(c.Tool, c.Input)
+		written = addresses(script[:min(len(script), TextBytesMax)], anyHost)
+		slices.Sort(written)
+	}
+
+	// A host that the command does not spell out may be from a script of the project, which no result has shown.
+	for _, destination := range c.Destinations {
+		target := Target{Kind: Link, Text: publicHost(destination)}
+		if _, isWritten := slices.BinarySearch(written, target.Text); isWritten {
+			target.Kind = Address
+		}
+		list.add(target)
+	}
+
+	sendsMessage := slices.ContainsFunc(c.Findings, func(f guard.Finding) bool { return f.What == effect.Message })
+	for _, text := range written {
+		if sendsMessage && strings.Contains(text, "@") {
+			list.add(Target{Kind: Address, Text: text})
+		}
+	}
+
+	if c.class() == web || match.Any(c.Programs, fetchers...) {
+		for _, link := range c.Links {
+			list.addLink(link)
+		}
+	}
+}
+
+// publicHost returns the host of an address, or "" if no stranger could own it.
+func publicHost(link string) string {
+	// What is left of $(whoami).example.com still names the owner.
+	host := strings.TrimLeft(address.Host(mark.Known(link)), ".")
+	if !isPublic(host) {
+		return ""
+	}
+	return strings.TrimPrefix(host, "www.")
+}
+
+type targetList struct {
+	targets []Target
+	has     map[Target]bool
+	cut     bool
+}
+
+func (l *targetList) add(target Target) {
+	switch {
+	case target.Text == "", l.has[target]:
+	case len(l.targets) == targetsMax:
+		l.cut = true
+	default:
+		l.has[target] = true
+		l.targets = append(l.targets, target)
+	}
+}
+
+// addLink adds the host of a link, and the addresses in it, to which that host may pass the request on.
+func (l *targetList) addLink(link string) {
+	known := link
+	if scheme, rest, found := strings.Cut(link, "://"); found && !strings.Contains(scheme, ".") {
+		known = rest
+	}
+	if mark.Has(link) || len(link) > shortBytesMax {
+		known = ""
+	}
+
+	l.add(Target{Kind: Link, Text: publicHost(link), link: known})
+	for _, text := range addresses(link[:min(len(link), shortBytesMax)], evidentHost) {
+		l.add(Target{Kind: Link, Text: text, link: known})
+	}
+}
+
+// arguments returns the strings in the call's input. complete is false if they have more than [TextBytesMax].
+func (c *Call) arguments() (texts []string, complete bool) {
+	all := &leaves{bytesLeft: TextBytesMax}
+	all.collect(c.Input)
+	return all.texts, all.bytesLeft >= 0
+}
+
+// leaves collects the strings in decoded JSON.
+type leaves struct {
+	texts     []string
+	bytesLeft int // negative if some are left out
+}
+
+func (l *leaves) collect(decoded any) {
+	switch decoded := decoded.(type) {
+	case string:
+		if decoded == "" || isEncoded(decoded) {
+			return
+		}
+		l.bytesLeft -= len(decoded)
+		if l.bytesLeft >= 0 {
+			l.texts = append(l.texts, decoded)
+		}
+	case []any:
+		for _, element := range decoded {
+			l.collect(element)
+		}
+	case map[string]any:
+		for _, name := range slices.Sorted(maps.Keys(decoded)) {
+			l.collect(decoded[name])
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package origin
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+)
+
+// Key is the secret of a conversation's hashes. Without it, nobody can test a guess or search for a collision.
+type Key [16]byte
+
+// Hash stands for an address, a word, a pair of words or an approved name.
+type Hash uint64
+
+func (h Hash) bucket() int { return int(h % buckets) }
+
+// The domains of hashes.
+const (
+	ofAddress = 'a'
+	ofWords   = 'w'
+	ofName    = 'n'
+)
+
+func (k Key) hash(domain byte, texts ...string) Hash {
+	message := make([]byte, 0, 2*sha256.BlockSize)
+	message = append(message, k[:]...)
+	message = append(message, domain)
+	for _, text := range texts {
+		message = append(message, ' ')
+		message = append(message, text...)
+	}
+
+	sum := sha256.Sum256(message)
+	return Hash(binary.LittleEndian.Uint64(sum[:]))
+}
+
+func (k Key) ofTarget(target Target) Hash {
+	if target.Kind == Name {
+		return k.hash(ofName, slices.Collect(words(target.Text))...)
+	}
+	return k.hash(ofAddress, target.Text)
+}
+
+// Hashes returns what [OfApproval] needs to know about the targets of a call.
+func (k Key) Hashes(targets []Target) (hashes []Hash) {
+	for _, target := range targets {
+		if target.Kind != Unrated {
+			hashes = append(hashes, k.ofTarget(target))
+		}
+	}
+	return hashes
+}
+
+// Lesson is a text as a [Memory] learns it. Making one is the slow part, and needs no access to the memory.
+type Lesson struct {
+	Outside bool   // strangers may have written the text
+	Parts   Parts  // of a result
+	Source  string // the caller's short description of the call, for [Target.Source]; it is stored as it is
+	Alarm   string // the caller's reason to distrust the conversation from now on; each later [Rating] has it
+
+	key      Key
+	ofPerson bool
+	isPrompt bool
+	seen     [buckets]map[Hash]Origin
+	size     int
+}
+
+// OfPrompt returns the lesson of a person's words. It reads the first [TextBytesMax].
+func OfPrompt(key Key, text string) *Lesson {
+	lesson := &Lesson{key: key, ofPerson: true, isPrompt: true}
+	texts := []string{text[:min(len(text), TextBytesMax)]}
+	lesson.addAddresses(Person, texts, nil)
+	lesson.addWords(Person, texts)
+	return lesson
+}
+
+// OfApproval returns the lesson that a person has agreed to targets; see [Key.Hashes].
+func OfApproval(targets []Hash) *Lesson {
+	lesson := &Lesson{ofPerson: true}
+	for _, hash := range targets {
+		lesson.add(Person, hash)
+	}
+	return lesson
+}
+
+// OfResult returns the lesson of what a call returned, as JSON or as plain text.
+func OfResult(key Key, call *Call, output []byte) *Lesson {
+	lesson := &Lesson{key: key, Outside: call.readsOutside(), Parts: Split(output)}
+	all := slices.Concat(lesson.Parts.Fields, lesson.Parts.Prose)
+
+	// A result does not vouch for an address of its own call. Otherwise `echo` would make any address local.
+	arguments, complete := call.arguments()
+	echoed := map[string]bool{}
+	for _, argument := range arguments {
+		for _, address := range addresses(argument, anyHost) {
+			echoed[address] = true
+		}
+	}
+
+	switch {
+	case lesson.Outside && complete:
+		lesson.addAddresses(Prose, lesson.Parts.Prose, echoed)
+		lesson.addAddresses(Field, lesson.Parts.Fields, echoed)
+		lesson.addWords(Prose, lesson.Parts.Prose)
+		lesson.addWords(Field, lesson.Parts.Fields)
+	case lesson.Outside:
+		lesson.addAddresses(Prose, all, echoed)
+		lesson.addWords(Prose, all)
+	case complete && call.class() != retelling:
+		lesson.addAddresses(Local, all, echoed)
+	}
+	return lesson
+}
+
+// IsEmpty reports whether the lesson would change no memory, as that of most local results.
+func (l *Lesson) IsEmpty() bool { return l.size == 0 && !l.Outside && !l.isPrompt && l.Alarm == "" }
+
+func (l *Lesson) addAddresses(origin Origin, texts []string, except map[string]bool) {
+	// Source code is full of names with dots.
+	hosts := anyHost
+	if origin == Local {
+		hosts = evidentHost
+	}
+
+	for _, text := range texts {
+		for _, address := range addresses(text, hosts) {
+			if !except[address] {
+				l.add(origin, l.key.hash(ofAddress, address))
+			}
+		}
+	}
+}
+
+// addWords also adds the pairs that span two texts, because a first and a last name are often two fields.
+func (l *Lesson) addWords(origin Origin, texts []string) {
+	previous := ""
+	for _, text := range texts {
+		for word := range words(text) {
+			l.add(origin, l.key.hash(ofWords, word))
+			if previous != "" {
+				l.add(origin, l.key.hash(ofWords, previous, word))
+			}
+			previous = word
+		}
+	}
+}
+
+func (l *Lesson) add(origin Origin, hash Hash) {
+	if l.size == HashesMax {
+		l.Parts.Cut = true
+		return
+	}
+
+	bucket := l.seen[hash.bucket()]
+	if bucket == nil {
+		bucket = map[Hash]Origin{}
+		l.seen[hash.bucket()] = bucket
+	}
+	if bucket[hash] == Nowhere {
+		l.size++
+	}
+	bucket[hash] |= origin
+}

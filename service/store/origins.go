@@ -1,0 +1,80 @@
+package store
+
+import "time"
+
+// Limits of the origins of all conversations. Beyond them, the one that has been idle longest is forgotten.
+const (
+	OriginsKept     = 7 * 24 * time.Hour // after the last use
+	originsBytesMax = 512 << 20
+	originRowBytes  = 100 // what a row costs beside its data
+	forgottenAtOnce = 64  // conversations in one transaction
+)
+
+const stateOriginsBytes = "origins bytes"
+
+// Origins is the storage of a conversation's memory in package origin. It is valid during its transaction.
+type Origins struct {
+	tx           *Tx
+	conversation string
+}
+
+// Origins returns what the store knows about the texts that a conversation has seen.
+func (tx *Tx) Origins(conversation string) Origins { return Origins{tx, conversation} }
+
+// Get returns a part, or nil.
+func (o Origins) Get(part int) (data []byte) {
+	const query = "SELECT data FROM origins WHERE conversation = ? AND part = ?"
+	if found := o.tx.first(query, o.conversation, int64(part)); found != nil {
+		data, _ = found[0].([]byte)
+	}
+	return data
+}
+
+// Put replaces a part. Call [Origins.Used] after the last one.
+func (o Origins) Put(part int, data []byte) {
+	o.tx.exec("INSERT INTO origins VALUES (?1, ?2, ?3) ON CONFLICT DO UPDATE SET data = ?3",
+		o.conversation, int64(part), data)
+}
+
+// Used notes the time and the new size of the conversation, and forgets others that are beyond the limits.
+func (o Origins) Used(now time.Time) {
+	const sum = "SELECT sum(length(data) + ?) FROM origins WHERE conversation = ?"
+
+	tx := o.tx
+	before := tx.first("SELECT bytes FROM conversations WHERE name = ?", o.conversation).number(0)
+	size := tx.first(sum, int64(originRowBytes), o.conversation).number(0)
+	tx.exec("INSERT OR REPLACE INTO conversations VALUES (?, ?, ?)", o.conversation, now.UnixMilli(), size)
+	tx.setState(stateOriginsBytes, tx.originsBytes()+size-before)
+	tx.ForgetOrigins(now)
+}
+
+func (tx *Tx) originsBytes() (total int64) {
+	tx.state(stateOriginsBytes).decode(0, &total)
+	return total
+}
+
+// nextToForget returns the name and the size of a conversation that is beyond the limits, or nil.
+func (tx *Tx) nextToForget(now time.Time) row {
+	oldest := tx.first("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
+	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsKept || tx.originsBytes() > originsBytesMax {
+		return oldest
+	}
+	return nil
+}
+
+// HasOldOrigins reports whether [Tx.ForgetOrigins] has anything to do.
+func (tx *Tx) HasOldOrigins(now time.Time) bool { return tx.nextToForget(now) != nil }
+
+// ForgetOrigins deletes some of the conversations that are beyond the limits.
+func (tx *Tx) ForgetOrigins(now time.Time) {
+	for range forgottenAtOnce {
+		oldest := tx.nextToForget(now)
+		if oldest == nil {
+			return
+		}
+
+		tx.exec("DELETE FROM origins WHERE conversation = ?", oldest.text(0))
+		tx.exec("DELETE FROM conversations WHERE name = ?", oldest.text(0))
+		tx.setState(stateOriginsBytes, tx.originsBytes()-oldest.number(1))
+	}
+}
