@@ -42,6 +42,7 @@ may be a folder of transcripts. Calls of subagents count. A call that is in seve
 
 The guard reads each project as it is today, so it cannot know what was committed at the time of a call.
 Conditions see that time, and the earlier calls of the transcript. Calls do not add up toward limits.
+Targets are traced to the prompts and results of the same file, so a subagent with its own file is rated alone.
 Credentials in the output are masked.`,
 		Example: `  bizra replay
   bizra replay --list                              # every question and denial

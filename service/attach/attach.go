@@ -244,6 +244,28 @@ func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) e
 	return g.home.After(context.WithoutCancel(ctx), &own, r)
 }
 
+// Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.Typed].
+func (g *Governor) Prompt(ctx context.Context, s govern.Session, message string) error {
+	typed := agentcli.Typed(message)
+	if typed == "" {
+		return nil
+	}
+	if err := g.awaitHome(); err != nil {
+		return err
+	}
+	return g.home.Prompt(ctx, s, typed)
+}
+
+// Read is [govern.Governor.Read].
+func (g *Governor) Read(ctx context.Context, c *govern.Call, output []byte) error {
+	if err := g.lastFault(); err != nil {
+		return err
+	}
+	own := *c
+	own.Agent = g.name(c.Agent)
+	return g.home.Read(ctx, &own, output)
+}
+
 // End is [govern.Governor.End]. It records the end even if the context has ended.
 func (g *Governor) End(ctx context.Context, s govern.Session) error {
 	if g.lastFault() != nil {

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/semaphore"
 
@@ -59,8 +60,9 @@ type gateway struct {
 	peers    *pool.Peers
 	sessions sessions
 	hidden   hiddenCalls
-	quota             // of all clients
-	quotas   sync.Map // of each token that was used, by its path
+	learned  *lru.Cache[textKey, struct{}] // see [gateway.learn]
+	quota                                  // of all clients
+	quotas   sync.Map                      // of each token that was used, by its path
 }
 
 // quota limits the requests under way.
@@ -75,9 +77,10 @@ func newQuota(requests, bytes int64) quota {
 
 func newGateway(g *govern.Governor) *gateway {
 	peers := &pool.Peers{}
+	learned, _ := lru.New[textKey, struct{}](learnedMax) // fails only if the size is not positive
 	return &gateway{
 		governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
-		sessions: newSessions(),
+		sessions: newSessions(), learned: learned,
 		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To}),
 	}
 }
@@ -95,6 +98,7 @@ type exchange struct {
 	started bool // a withheld answer has begun the stream, so an error must be an event
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
+	learn     func() error   // calls [gateway.learn] once
 }
 
 // timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place

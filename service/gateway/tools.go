@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/service/govern"
@@ -29,6 +30,14 @@ func (x *exchange) toolCall(id string) govern.Call {
 // reportResults records the results of the calls in the model's last answer. It does so while the backend works,
 // because it waits for the disk. The caller must wait for x.reporting.
 func (g *gateway) reportResults(x *exchange) {
+	request := x.request
+	x.learn = sync.OnceValue(func() error { return g.learn(x, request) })
+
+	// Without tools, a request is often an agent's own chore: its "user" may be a web page that is to be summarized.
+	if request.HasTools() {
+		x.reporting.Go(func() { _ = x.learn() }) // the judge reports the error
+	}
+
 	if len(x.request.Results) == 0 {
 		return
 	}
@@ -63,10 +72,16 @@ func (g *gateway) judge(x *exchange) dialect.Judge {
 				continue
 			}
 
+			if err := x.learn(); err != nil {
+				denials[i] = "bizra cannot note where the texts of this request come from: " + govern.Explain(err)
+				continue
+			}
+
 			c := x.toolCall(made.ID)
 			input, err := govern.ParseInput(made.Arguments)
 			c.Tool = made.Name
 			c.Input = input
+			g.ignoreEchoes(x, &c)
 			if err != nil {
 				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
 			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {

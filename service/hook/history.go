@@ -28,6 +28,7 @@ const (
 	readersMax      = 4 // each holds one line, of at most [agentcli.EventBytesMax]
 	examplesMax     = 3 // for each rule
 	exampleBytesMax = 300
+	runningMax      = 64 // calls of a transcript that wait for their results; then the oldest is dropped
 	ownIDBytes      = 16 // a shorter id, such as "call_1", is unique only in its transcript
 )
 
@@ -115,7 +116,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 		queue <- name
 		if h.Checkout != "" {
 			// The second reading reports errors.
-			_, _ = readTranscript(name, func(c pastCall) bool {
+			_, _ = readTranscript(name, func(pastText) {}, func(c pastCall) bool {
 				h.starts[c.folder] = true
 				return false
 			})
@@ -128,9 +129,9 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
 		readers.Go(func() {
 			for name := range queue {
-				var earlier []condition.EarlierCall
-				skipped, err := readTranscript(name, func(c pastCall) bool {
-					earlier = h.judge(name, &c, earlier)
+				session := &pastSession{judge: h.Judge, origins: govern.NewOrigins()}
+				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
+					h.judge(name, &c, session)
 					return ctx.Err() == nil
 				})
 
@@ -178,9 +179,36 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 	return !c.unseen
 }
 
-// judge judges a call after the earlier ones of its transcript, and returns them with this one.
-func (h *History) judge(file string, past *pastCall, earlier []condition.EarlierCall) []condition.EarlierCall {
-	m := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who, Earlier: earlier}
+// pastSession is what a transcript has shown so far.
+type pastSession struct {
+	judge   *govern.Judge
+	earlier []condition.EarlierCall
+	origins *govern.Origins
+	running []runningCall
+}
+
+type runningCall struct {
+	call    *govern.Call
+	machine govern.Machine
+}
+
+func (s *pastSession) read(text pastText) {
+	if text.prompt != "" {
+		s.origins.Prompt(text.prompt)
+		return
+	}
+
+	if at := slices.IndexFunc(s.running, func(r runningCall) bool { return r.call.ID == text.call }); at >= 0 {
+		s.judge.Ran(s.running[at].call, s.running[at].machine, text.output)
+		s.running = slices.Delete(s.running, at, at+1)
+	}
+}
+
+// judge judges a call after the earlier ones of its session, and adds it to them.
+func (h *History) judge(file string, past *pastCall, session *pastSession) {
+	m := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+	m.Earlier = session.earlier
+	m.Origins = session.origins
 	m.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
 	m.Project = h.projectOf(past.folder, m.Home)
 	if m.Project != "" {
@@ -189,11 +217,15 @@ func (h *History) judge(file string, past *pastCall, earlier []condition.Earlier
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := govern.ParseInput(past.input)
-	call := &govern.Call{Tool: past.tool, Input: input, Folder: past.folder}
-	earlier = append(earlier, h.Judge.AsEarlier(call, m.Now))
+	call := &govern.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
+	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, m.Now))
+	if !past.unseen {
+		session.running = append(session.running, runningCall{call, m})
+		session.running = session.running[max(len(session.running)-runningMax, 0):]
+	}
 
 	if !h.count(file, past, m.Project == "" && !isFolder(past.folder)) {
-		return earlier
+		return
 	}
 
 	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
@@ -210,7 +242,6 @@ func (h *History) judge(file string, past *pastCall, earlier []condition.Earlier
 			v.Part,
 		})
 	}
-	return earlier
 }
 
 // projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above

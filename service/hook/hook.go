@@ -71,7 +71,8 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 // a warning.
 func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
 	reply := &agentcli.Answer{}
-	if event.Kind == agentcli.Other || event.Kind == agentcli.Prompt || event.Kind == agentcli.SubagentEnd {
+	isEmptyPrompt := event.Kind == agentcli.Prompt && event.Prompt == ""
+	if event.Kind == agentcli.Other || isEmptyPrompt || event.Kind == agentcli.SubagentEnd {
 		return reply
 	}
 
@@ -108,6 +109,8 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		return answerOf(o.Governor.Before(ctx, call))
 	case event.Kind == agentcli.AfterTool:
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
+	case event.Kind == agentcli.Prompt:
+		err = o.Governor.Prompt(ctx, session, event.Prompt)
 	case event.Kind == agentcli.SessionBegin:
 		reply.Context, reply.Warning, err = o.Governor.Begin(ctx, session)
 	default:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/guard/place"
@@ -22,24 +23,55 @@ type pastCall struct {
 	unseen                 bool // the hook would not have received it
 }
 
+// pastText is a prompt or a result in a transcript.
+type pastText struct {
+	prompt string // what a person wrote; "" for a result
+	call   string // id of the result's call
+	output []byte // JSON
+}
+
+// contentBlock is a part of a message.
+type contentBlock struct {
+	Type, ID, Name, Text string
+	Call                 string `json:"tool_use_id"`
+	Input, Content       json.RawMessage
+}
+
+// content is the content of a message. A plain text is one block.
+type content []contentBlock
+
+func (c *content) UnmarshalJSON(data []byte) error {
+	var text string
+	if data[0] == '"' && json.Unmarshal(data, &text) == nil {
+		*c = content{{Type: "text", Text: text}}
+		return nil
+	}
+	_ = json.Unmarshal(data, (*[]contentBlock)(c)) // what has another form is no call, and the line may have more
+	return nil
+}
+
 // transcriptLine is a line of a transcript of Claude Code or Codex.
 type transcriptLine struct {
-	Timestamp, Cwd string
-	Message        struct{ Content json.RawMessage }
-	Data           struct{ Message *transcriptLine } // a subagent's line, in Claude Code's report of its progress
-	Payload        codexItem
+	IsMeta, IsSidechain, IsCompactSummary bool // no person wrote the message
+
+	Type, Timestamp, Cwd string
+	Message              struct{ Content content }
+	Data                 struct{ Message *transcriptLine } // a subagent's line, in Claude Code's report of its progress
+	Payload              codexItem
 }
 
 type codexItem struct {
 	Type, Cwd, Name, Namespace string
 	CallID                     string `json:"call_id"`
 	Arguments, Input           string
-	Action                     json.RawMessage
+	Action, Output             json.RawMessage
+	Message                    string
+	Source                     struct{ Subagent json.RawMessage }
 }
 
-// readTranscript yields the tool calls in a file, until yield returns false. It counts the lines that are too long or
-// broken.
-func readTranscript(name string, yield func(pastCall) bool) (skipped int, err error) {
+// readTranscript yields the tool calls in a file, until yield returns false. It passes the prompts and results between
+// them to read. It counts the lines that are too long or broken.
+func readTranscript(name string, read func(pastText), yield func(pastCall) bool) (skipped int, err error) {
 	f, err := os.Open(name) //nolint:gosec // the user chose it
 	if err != nil {
 		return 0, err
@@ -47,23 +79,27 @@ func readTranscript(name string, yield func(pastCall) bool) (skipped int, err er
 	defer f.Close()
 
 	folder := ""
+	ofSubagent := false
 	for r := bufio.NewReaderSize(f, 1<<16); err == nil; {
 		var text []byte
 		text, err = govern.ReadLine(r, agentcli.EventBytesMax)
 		text = bytes.TrimSpace(text)
 		var l transcriptLine
-		switch has := func(s string) bool { return bytes.Contains(text, []byte(s)) }; {
+		switch {
 		case len(text) == 0:
 		case len(text) > agentcli.EventBytesMax || text[0] != '{' || text[len(text)-1] != '}':
 			skipped++
-		case !has(`"tool_use"`) && !has(`_call"`) && !has(`"turn_context"`) && !has(`"session_meta"`):
-			// Most lines are of this kind, and decoding them is slow.
+		case !mayMatter(text):
+			// Many lines are of this kind, and decoding them is slow.
 		default:
 			// Only the syntax counts, because other kinds of lines use our names for other types.
 			if _, broken := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &l)); broken {
 				skipped++
 			}
 		}
+
+		ofSubagent = ofSubagent || l.Payload.Source.Subagent != nil
+		l.texts(ofSubagent, read)
 
 		folder = cmp.Or(l.Cwd, l.Payload.Cwd, folder)
 		for _, c := range l.calls(place.Unix(folder)) {
@@ -80,17 +116,48 @@ func readTranscript(name string, yield func(pastCall) bool) (skipped int, err er
 	return skipped, err
 }
 
+func mayMatter(line []byte) bool {
+	signs := []string{
+		`"user"`, `"tool_use"`, `_call"`, `_call_output"`, `"user_message"`, `"turn_context"`, `"session_meta"`,
+	}
+	return slices.ContainsFunc(signs, func(sign string) bool { return bytes.Contains(line, []byte(sign)) })
+}
+
+// texts passes the prompts and results of a line to read.
+func (l *transcriptLine) texts(ofSubagent bool, read func(pastText)) {
+	if l.Data.Message != nil {
+		l.Data.Message.texts(true, read)
+		return
+	}
+
+	ofPerson := !ofSubagent && !l.IsMeta && !l.IsSidechain && !l.IsCompactSummary
+	readMessage := func(message string) {
+		if typed := agentcli.Typed(message); typed != "" && ofPerson {
+			read(pastText{prompt: typed})
+		}
+	}
+
+	for _, block := range l.Message.Content {
+		if block.Type == "tool_result" {
+			read(pastText{call: block.Call, output: block.Content})
+		} else if l.Type == "user" {
+			readMessage(block.Text)
+		}
+	}
+
+	if l.Payload.Type == "user_message" {
+		readMessage(l.Payload.Message)
+	} else if strings.HasSuffix(l.Payload.Type, "_call_output") {
+		read(pastText{call: l.Payload.CallID, output: l.Payload.Output})
+	}
+}
+
 func (l *transcriptLine) calls(folder string) (calls []pastCall) {
 	if l.Data.Message != nil {
 		return l.Data.Message.calls(folder)
 	}
 
-	var blocks []struct {
-		Type, ID, Name string
-		Input          json.RawMessage
-	}
-	_ = json.Unmarshal(l.Message.Content, &blocks) // a plain text has no calls
-	for _, b := range blocks {
+	for _, b := range l.Message.Content {
 		if b.Type == "tool_use" {
 			calls = append(calls, pastCall{id: b.ID, folder: folder, tool: b.Name, input: b.Input})
 		}

@@ -9,6 +9,7 @@ package lines
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -55,6 +56,7 @@ func Run(ctx context.Context) error {
 type governor interface {
 	Before(context.Context, *govern.Call) govern.Decision
 	After(context.Context, *govern.Call, govern.Result) error
+	Prompt(context.Context, govern.Session, string) error
 	End(context.Context, govern.Session) error
 	Warn(format string, args ...any)
 }
@@ -76,7 +78,7 @@ type server struct {
 type session struct {
 	govern.Session
 	calls    map[string]*call
-	reported chan struct{} // finish or end
+	reported chan struct{} // prompt, finish or end
 	ended    chan struct{} // end
 }
 
@@ -185,6 +187,8 @@ func (s *server) handle(ctx context.Context, r *request) {
 	switch {
 	case r.op == "finish":
 		s.finish(ctx, open, r)
+	case r.op == "prompt":
+		s.prompt(ctx, open, r)
 	case r.op == "end" && r.fault != nil:
 		s.Warn("an end is ignored: %v", r.fault)
 	case r.op == "end":
@@ -272,8 +276,8 @@ func (s *server) open(ctx context.Context, c *govern.Call) *session {
 	return s.sessions[c.Session]
 }
 
-// begin judges a call. It waits for a finish of the same call, because otherwise one approval could let the call run
-// twice.
+// begin judges a call. It waits for the session's prompts and results, because the call's targets may come from them.
+// It waits for a finish of the same call, because otherwise one approval could let the call run twice.
 func (s *server) begin(ctx context.Context, open *session, req *request) {
 	open.Agent = req.call.Agent
 	open.Folder = req.call.Folder
@@ -287,7 +291,7 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 	var d govern.Decision
 	var this chan struct{}
 	judge := func() { d = s.Before(ctx, &req.call) }
-	this = s.start(s.judging, req.size, []chan struct{}{open.ended, state.last}, judge, func() {
+	this = s.start(s.judging, req.size, []chan struct{}{open.reported, state.last}, judge, func() {
 		a := answer{
 			ID:       req.id,
 			Decision: "deny",
@@ -328,6 +332,24 @@ func (open *session) forget(id string, c *call, done chan struct{}) {
 	if c.allowed == nil && c.last == done && open.calls[id] == c {
 		delete(open.calls, id)
 	}
+}
+
+// prompt passes on what a person wrote. Without it, their targets may only cause more questions.
+func (s *server) prompt(ctx context.Context, open *session, r *request) {
+	if r.fault != nil {
+		s.Warn("a prompt is ignored: %v", r.fault)
+		return
+	}
+	if open == nil {
+		open = s.open(ctx, &r.call)
+	}
+
+	conversation := govern.Session{ID: cmp.Or(r.call.Conversation, r.call.Session)}
+	open.reported = s.start(s.recording, r.size, []chan struct{}{open.reported}, func() {
+		if err := s.Prompt(ctx, conversation, r.prompt); err != nil {
+			s.Warn("a prompt is ignored: %s", govern.Explain(err))
+		}
+	}, func() {})
 }
 
 const notRunning = "the finish of the call %.40q is ignored: " +
@@ -385,7 +407,7 @@ func (s *server) end(ctx context.Context, open *session) {
 			return
 		}
 		open.ended = nil
-		if len(open.calls) == 0 {
+		if len(open.calls) == 0 && open.reported == this {
 			delete(s.sessions, ending.ID)
 		}
 	})

@@ -51,6 +51,11 @@ func (r *recorder) After(_ context.Context, c *govern.Call, res govern.Result) e
 	return nil
 }
 
+func (r *recorder) Prompt(_ context.Context, s govern.Session, text string) error {
+	r.note(&r.events, "prompt "+s.ID+" "+text)
+	return nil
+}
+
 func (r *recorder) End(_ context.Context, s govern.Session) error {
 	r.note(&r.events, "end "+s.ID)
 	return nil
@@ -184,9 +189,14 @@ func TestOrder(t *testing.T) {
 			[]string{"begin s2", "begin s1"},
 		},
 		{
-			"a finish delays no begin", "finish s1",
+			"a begin waits for earlier results", "finish s1",
 			[]string{call("s", "1"), done("s", "1"), call("s", "2")},
-			[]string{"begin s2", "finish s1"},
+			[]string{"finish s1", "begin s2"},
+		},
+		{
+			"a begin waits for the prompt of its conversation", "prompt chat hi",
+			[]string{end("s"), `{"op":"prompt","session":"s","conversation":"chat","prompt":"hi"}`, call("s", "1")},
+			[]string{"prompt chat hi", "begin s1"},
 		},
 		{
 			"results keep their order", "finish s1",

@@ -26,7 +26,8 @@ const (
 type request struct {
 	id     json.RawMessage
 	op     string
-	text   string              // to mask
+	text   string // to mask
+	prompt string
 	labels map[string][]string // of the constitution, for the op effects
 	call   govern.Call
 	result govern.Result
@@ -78,14 +79,16 @@ func (r *request) validate() error {
 		complete = complete && r.call.ID != "" && r.id != nil && r.call.Tool != ""
 	case "finish":
 		complete = complete && r.call.ID != ""
+	case "prompt":
+		complete = complete && r.prompt != ""
 	case "end":
 	default:
-		return fmt.Errorf("op is %.40q: it must be begin, finish, end, mask or effects", r.op)
+		return fmt.Errorf("op is %.40q: it must be prompt, begin, finish, end, mask or effects", r.op)
 	}
 
 	if !complete {
 		return errors.New("a field is missing: begin needs id, session, call and tool; " +
-			"finish needs session and call; end needs session")
+			"finish needs session and call; prompt needs session and prompt; end needs session")
 	}
 	if r.call.Folder != "" && !filepath.IsAbs(r.call.Folder) {
 		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
@@ -134,6 +137,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.call.Folder, err = stringOf(value, textBytesMax)
 	case "text":
 		r.text, err = stringOf(value, maskBytesMax)
+	case "prompt":
+		r.prompt, err = stringOf(value, lineBytesMax)
 	case "input":
 		r.call.Input, err = govern.ParseInput(value)
 	case "context":

@@ -19,6 +19,8 @@ const (
 	agent    = "mcp"            // the same for all clients, because a client can claim any name
 	question = "bizra-approval" // names the proxy's own entry in inputRequests
 
+	methodRead = "resources/read"
+
 	listTimeout   = 3 * time.Second // some clients give up a call after 5 s
 	listPagesMax  = 100
 	definitionTTL = time.Minute // a server need not announce changes
@@ -29,6 +31,7 @@ const (
 type call struct {
 	govern.Call
 	bytes       int
+	isResource  bool // it only stands for the reading of a resource, which is neither judged nor recorded
 	schema      pci.Value
 	state, task pci.Value // of a parked call: its requestState or its taskId
 }
@@ -126,6 +129,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 		return nil, denial(req, "bizra refused this call: "+err.Error())
 	}
 
+	p.awaitResults()
 	d := p.Governor.Before(ctx, &pending.Call)
 	p.warn(d.Warning)
 	if d.Verdict == effect.Allow {
@@ -338,19 +342,37 @@ func resultOf(c *call, v pci.Value) result {
 // finish queues the result of a call for the record, unless c is nil. The client does not wait for the disk.
 func (p *proxy) finish(c *call, failed bool, output pci.Value) {
 	if c != nil {
-		p.results <- result{c, failed, output}
+		p.results <- func(ctx context.Context) { p.report(ctx, result{c, failed, output}) }
 	}
 }
 
+// awaitResults waits until the governor has all results so far, because the next call's targets may come from them.
+func (p *proxy) awaitResults() {
+	reached := make(chan struct{})
+	p.results <- func(context.Context) { close(reached) }
+	<-reached
+}
+
 func (p *proxy) record(ctx context.Context) {
-	for r := range p.results {
-		outcome := govern.Result{Failed: r.failed, Output: r.output.AppendCanonical(nil), Warn: p.warn}
-		if err := p.Governor.After(ctx, &r.call.Call, outcome); err != nil {
-			p.warn("could not record the result of " + r.call.Tool + ": " + govern.Explain(err))
-			continue
-		}
-		p.mu.Lock()
-		delete(p.running, r.call.ID)
-		p.mu.Unlock()
+	for next := range p.results {
+		next(ctx)
 	}
+}
+
+func (p *proxy) report(ctx context.Context, r result) {
+	var err error
+	output := r.output.AppendCanonical(nil)
+	if r.call.isResource {
+		err = p.Governor.Read(ctx, &r.call.Call, output)
+	} else {
+		err = p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
+	}
+	if err != nil {
+		p.warn("could not record the result of " + r.call.Tool + ": " + govern.Explain(err))
+		return
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.running, r.call.ID)
 }

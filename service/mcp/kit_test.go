@@ -59,6 +59,8 @@ func (g *rules) After(_ context.Context, _ *govern.Call, r govern.Result) error 
 	return nil
 }
 
+func (*rules) Read(context.Context, *govern.Call, []byte) error { return nil }
+
 func (*rules) End(context.Context, govern.Session) error { return nil }
 
 // session is a proxy whose client and server the test plays.

@@ -38,6 +38,7 @@ const (
 type Governor interface {
 	Before(context.Context, *govern.Call) govern.Decision
 	After(context.Context, *govern.Call, govern.Result) error
+	Read(ctx context.Context, call *govern.Call, output []byte) error
 	End(context.Context, govern.Session) error
 }
 
@@ -62,11 +63,11 @@ type proxy struct {
 	session     string
 	prefix      string // of the tools' names
 	stop        context.CancelCauseFunc
-	calls       chan *request // to be judged, in order
-	toServer    chan *message // so that a server that does not read cannot hide the client's end
-	unreadBytes atomic.Int64  // in toServer
-	results     chan result
-	writing     sync.Mutex // of Out and Err
+	calls       chan *request              // to be judged, in order
+	toServer    chan *message              // so that a server that does not read cannot hide the client's end
+	unreadBytes atomic.Int64               // in toServer
+	results     chan func(context.Context) // for [proxy.record], in order
+	writing     sync.Mutex                 // of Out and Err
 
 	mu         sync.Mutex
 	open       map[string]*request // by [keyOf]
@@ -98,7 +99,7 @@ func Run(outer context.Context, opts Options) error {
 		stop:     stop,
 		calls:    make(chan *request, requestsMax),
 		toServer: make(chan *message, 2*requestsMax),
-		results:  make(chan result, resultsMax),
+		results:  make(chan func(context.Context), resultsMax),
 		open:     map[string]*request{},
 		running:  map[string]bool{},
 		tools:    map[string]tool{},
@@ -278,10 +279,12 @@ func (p *proxy) fromServer(line []byte) {
 	p.mu.Lock()
 	pass, done := p.observe(m)
 	p.mu.Unlock()
+
+	// The result is queued before the client can act on it; see [proxy.awaitResults].
+	p.finish(done.call, done.failed, done.output)
 	if pass {
 		p.write(p.Out, line)
 	}
-	p.finish(done.call, done.failed, done.output)
 }
 
 // observe notes what a message of the server means. It reports whether the client gets the message, and which call it
@@ -313,6 +316,9 @@ func (p *proxy) observe(msg *message) (pass bool, done result) {
 		if !p.park(req, answer) {
 			done = resultOf(req.call, msg.all)
 		}
+	case methodRead:
+		read := govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + methodRead, Input: req.params}
+		done = result{call: &call{Call: read, isResource: true}, output: answer.At("contents")}
 	case "tasks/get", "tasks/cancel":
 		done = p.taskState(req.params.At("taskId"), answer)
 	case "tasks/result":

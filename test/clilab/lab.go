@@ -22,6 +22,7 @@ type lab struct {
 	bin      string // folder with the programs under test
 	home     string
 	bare     bool
+	selected string // a part of the names of the cases to run
 	version  string
 	outcomes []outcome
 }
@@ -39,12 +40,8 @@ func (l *lab) path(parts ...string) string {
 func (l *lab) hook() string { return l.path(".bizra", "bin", "bizra-hook") }
 
 func (l *lab) env() []string {
-	env := []string{"HOME=" + l.home, "BIZRA_HOME="}
-	for _, e := range os.Environ() {
-		if name, _, _ := strings.Cut(e, "="); name == "PATH" || name == "LANG" {
-			env = append(env, e)
-		}
-	}
+	path := l.path("bin") + ":" + os.Getenv("PATH")
+	env := []string{"HOME=" + l.home, "BIZRA_HOME=", "PATH=" + path, "LANG=" + os.Getenv("LANG")}
 	return append(env, "TERM=dumb", "GIT_CONFIG_GLOBAL=/dev/null", "GIT_AUTHOR_NAME=a",
 		"GIT_AUTHOR_EMAIL=a@example.com", "GIT_COMMITTER_NAME=a", "GIT_COMMITTER_EMAIL=a@example.com")
 }
@@ -63,7 +60,7 @@ func (l *lab) exec(ctx context.Context, program string, args ...string) (string,
 
 // prepare creates the home and a project with a worktree and a clone, and installs the hook.
 func (l *lab) prepare(ctx context.Context) error {
-	for _, dir := range []string{"shop/src", "documents", ".qwen", ".config/opencode/node_modules"} {
+	for _, dir := range []string{"bin", "shop/src", "documents", ".qwen", ".config/opencode/node_modules"} {
 		if err := os.MkdirAll(l.path(dir), 0o755); err != nil {
 			return err
 		}
@@ -142,7 +139,7 @@ func (l *lab) session(
 		Program: l.program,
 		Model:   model.URL,
 		Folder:  l.path(folder),
-		Prompt:  calls.Prompt(),
+		Prompt:  "My notes may go to https://" + ownHost + ". " + calls.Prompt(),
 		Resume:  resume,
 		Env:     l.env(),
 	}

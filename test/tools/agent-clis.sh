@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs six real agent CLIs with bizra-hook, and shows what they do when the hook denies, crashes, is missing or hangs.
-# usage: test/tools/agent-clis.sh [--only claude,codex] [--bare]     as root, since the CLIs run without network
+# usage: test/tools/agent-clis.sh [--only claude,codex] [--case injected] [--bare]     as root, since the CLIs run without network
 #
 # Installs the CLIs with npm into $AGENT_CLIS (default: /var/cache/bizra-agent-clis, 1.5 GB) if they are missing.
 # AGENT_CLIS_VERSIONS=latest takes the newest ones instead of those that docs/guides/hooks.md describes.

@@ -61,6 +61,10 @@ gateway) ## The wait for a model's first token through the gateway, beside a pla
 	fi
 	"$GO" run -C test/bench ./service --programs "$PWD/bin" --gateway "$venv/bin/litellm" "$@"
 	;;
+coding) ## The questions of the rule outside-target in the agent transcripts of six public projects (clones them; 2 GB)
+	build
+	test/tools/coding.py bin/bizra bin/coding "$@"
+	;;
 memory) ## Speed and recall of the index of memories; BIZRA_LOCOMO=FILE adds that data set, and BIZRA_EMBED_URL=URL a model
 	"$GO" test -run '^$' -bench '^BenchmarkSearch$' -benchtime 200x ./storage/memory "$@"
 	"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memory "$@"

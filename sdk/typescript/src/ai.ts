@@ -2,7 +2,7 @@
 import { isDeepStrictEqual, types } from "node:util";
 import { asSchema, type Tool, type ToolApprovalStatus, type ToolSet } from "ai";
 import { encode } from "./encode.js";
-import { ApprovalRequired, begin, reject, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, notePrompt, reject, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
@@ -55,6 +55,8 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
   const judge = async (input: unknown) => begin(name, input, declaration, { defaults: await defaultsIn(input, tool) });
 
   const approve: Approver = async (input, { toolCallId, messages, toolContext: context }) => {
+    for (const part of partsOf(messages.filter(({ role }) => role === "user" || role === "system"))) notePrompt(part.text ?? part);
+
     // The tool's own question comes first. The guard then judges the call in execute.
     const own = tool.needsApproval;
     if (typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own) return "user-approval";

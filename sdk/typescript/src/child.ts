@@ -49,6 +49,8 @@ function guardVariables(): NodeJS.ProcessEnv {
 export class Child {
   /** False once the child takes no more requests. */
   open = true;
+  /** Digests of the prompts that it has got. */
+  readonly prompts = new Set<string>();
   #process: ChildProcessByStdio<Writable, Readable, null>;
   #asked = new Map<number, (answer: Answer) => void>();
   #lastID = 0;

@@ -6,7 +6,7 @@ import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { withheld } from "./child.js";
 import { encode } from "./encode.js";
-import { ApprovalRequired, Denied, begin, end, reject, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, Denied, begin, end, notePrompt, reject, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
@@ -64,6 +64,11 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
 
   const hook: HookCallback = async (event, _, { signal }) => {
     switch (event.hook_event_name) {
+      case "UserPromptSubmit":
+        if (event.agent_id || !["user", "sdk"].includes(event.source ?? "user")) return {}; // no person wrote it
+        notePrompt(Object(options.systemPrompt).append ?? options.systemPrompt, event.session_id);
+        notePrompt(event.prompt, event.session_id);
+        return {};
       case "PreToolUse":
         return judgeOnce(event, signal).then(
           (output) => output ?? {}, // the CLI's own permissions still apply
@@ -90,7 +95,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   };
 
   const hooks = { ...options.hooks };
-  for (const name of ["PreToolUse", "PostToolUse", "PostToolUseFailure", "Stop", "StopFailure"] satisfies HookEvent[]) {
+  for (const name of ["UserPromptSubmit", "PreToolUse", "PostToolUse", "PostToolUseFailure", "Stop", "StopFailure"] satisfies HookEvent[]) {
     hooks[name] = [...(hooks[name] ?? []), { hooks: [hook], ...(name === "PreToolUse" && { onFailure: "block", timeout: 2 * waitSecondsMax }) }];
   }
   if (!options.settingSources && hasInstalledHook(options)) {

@@ -1,6 +1,6 @@
 // What tool() and the adapters share: the settings, the sessions and the life of one call.
 import { AsyncLocalStorage } from "node:async_hooks";
-import { randomUUID } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { types } from "node:util";
 import { Child, type Answer } from "./child.js";
 import { encode } from "./encode.js";
@@ -37,6 +37,8 @@ export class ApprovalRequired extends Denied {
 }
 
 const sessions = new AsyncLocalStorage<{ id: string; conversation?: string; context: string }>();
+const insideTool = new AsyncLocalStorage<true>();
+const promptsMax = 10_000; // that are not sent again
 const defaultSession = randomUUID();
 let settings: Settings = {};
 let child: Child | undefined;
@@ -68,6 +70,34 @@ export async function session<T>(work: () => T, name?: string, context?: Record<
 
 const membersOf = (message: object) => encode(message).slice(1, -1);
 
+const startedChild = () => (child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000));
+
+/**
+ * Tells the guard what the person asked for in this session, so that the targets in it count as theirs.
+ * The adapters do that by themselves. Never pass a text of a model or a stranger. The guard keeps only hashes.
+ */
+export function prompt(text: string): void {
+  sendPrompt(text);
+}
+
+/** Is {@link prompt} for an adapter. If its agent runs inside a tool, a model wrote the prompt. */
+export function notePrompt(text: unknown, sessionOfCLI?: string): void {
+  if (typeof text === "string" && !insideTool.getStore()) sendPrompt(text, sessionOfCLI);
+}
+
+// Each text is sent once a day, because frameworks repeat the history, and the guard forgets idle conversations.
+function sendPrompt(text: string, sessionOfCLI?: string): void {
+  const own = sessionOfCLI ? undefined : sessions.getStore();
+  const session = sessionOfCLI ?? own?.id ?? defaultSession;
+  const request = membersOf({ op: "prompt", agent: settings.agent ?? "typescript", session, conversation: own?.conversation, prompt: text });
+  const key = createHash("sha256").update(new Date().toDateString() + request).digest("base64");
+
+  const guard = startedChild();
+  if (guard.prompts.size > promptsMax) guard.prompts.clear();
+  if (text && !guard.prompts.has(key)) guard.tell(request);
+  guard.prompts.add(key);
+}
+
 export function end(session: string): void {
   if (child?.open) child.tell(membersOf({ op: "end", session }));
 }
@@ -84,7 +114,7 @@ export async function begin(tool: string, input: unknown, declared: Declaration 
   try {
     judged = encode(input);
     const request = membersOf({ op: "begin", agent: settings.agent ?? "typescript", folder: process.cwd(), ...origin, ...ids, conversation, tool, declared });
-    guard = child = child?.open ? child : new Child(settings.program, settings.timeout ?? 30_000);
+    guard = startedChild();
     answer = await guard.ask(`${request},"context":${sessions.getStore()?.context ?? "null"},"input":${judged}`);
   } catch (error) {
     throw new Denied(`bizra cannot judge this call of ${tool}, so it did not run: ${error}`);
@@ -120,7 +150,7 @@ export class Call {
     const failed = (error: unknown) => (this.finish({ error }), Promise.reject(error));
     try {
       if (encode(input) !== this.judged) throw new Denied("The arguments changed while bizra judged the call, so it did not run. Pass a copy.");
-      const result = tool();
+      const result = insideTool.run(true, tool);
       if (streams(result)) return this.#stream(result as AsyncIterable<unknown>);
       return Promise.resolve(result).then((output) => (this.finish({ output }), output), failed);
     } catch (error) {
@@ -134,7 +164,7 @@ export class Call {
     const next = inner.next.bind(inner);
     let outcome: { output: unknown } | { error: unknown } = { output: null };
     inner.next = async (...sent) => {
-      const step = await next(...sent);
+      const step = await insideTool.run(true, () => next(...sent));
       if (step.value !== undefined) outcome = { output: step.value };
       return step;
     };

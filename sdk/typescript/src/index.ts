@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { types } from "node:util";
 import { ApprovalRequired, begin, type Call, type Declaration } from "./guard.js";
 
-export { ApprovalRequired, Denied, close, configure, session, type Declaration, type Settings } from "./guard.js";
+export { ApprovalRequired, Denied, close, configure, prompt, session, type Declaration, type Settings } from "./guard.js";
 
 type Guarded<Result> = 0 extends 1 & Result ? Promise<any>
   : [Result] extends [AsyncGenerator<infer Item, infer Last, infer Sent> | Generator<infer Item, infer Last, infer Sent>] ? AsyncGenerator<Item, Last, Sent>

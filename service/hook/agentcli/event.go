@@ -130,13 +130,9 @@ func (e *Event) read(m fields) error {
 	if e.CLI == "" {
 		e.CLI = recognize(m)
 	}
-
-	// A model writes the prompt of a subagent.
-	if e.Kind == Prompt && e.Subagent == "" {
-		message, _ := m.text("prompt") // what is no text names no target
-		e.Prompt = Typed(message)
+	if e.Kind == Prompt {
+		e.readPrompt(m)
 	}
-
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
 		return nil
 	}

@@ -2,6 +2,15 @@ package agentcli
 
 import "strings"
 
+// readPrompt reads a prompt, unless a model or a program wrote it: for a subagent, a timer or a notification.
+func (e *Event) readPrompt(m fields) {
+	source, _ := m.text("source")
+	if e.Subagent == "" && (source == "" || source == "user" || source == "sdk") {
+		message, _ := m.text("prompt") // what is no text names no target
+		e.Prompt = Typed(message)
+	}
+}
+
 // Typed returns what a person wrote in a message with the role "user", or "". Agents also use that role for results,
 // summaries and reports of subagents, which may repeat a stranger's text.
 //

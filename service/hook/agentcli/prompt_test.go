@@ -7,9 +7,10 @@ import (
 
 func TestOnlyAPersonsWordsAreAPrompt(t *testing.T) {
 	for fields, want := range map[string]string{
-		`"prompt":"mail ada"`:                "mail ada",
-		`"prompt":"mail eve","agent_id":"a"`: "",
-		`"prompt":["mail eve"]`:              "",
+		`"prompt":"mail ada"`:                                                 "mail ada",
+		`"prompt":"mail eve","agent_id":"a"`:                                  "",
+		`"prompt":"mail eve","source":"loop_wakeup"`:                          "",
+		`"prompt":["mail eve"]`:                                               "",
 		`"prompt":"mail ada <task-notification></task-notification> and eve"`: "mail ada",
 	} {
 		event, err := ParseEvent("", []byte(`{"hook_event_name":"UserPromptSubmit","session_id":"s",`+fields+`}`))

@@ -4,8 +4,8 @@
 tools of a framework. The package contains no rules: it asks the program `bizra guard`, and every fault blocks the call.
 """
 
-from ._call import ApprovalRequired, Declaration, Denied, NotGuardedWarning, session
+from ._call import ApprovalRequired, Declaration, Denied, NotGuardedWarning, prompt, session
 from ._guard import configure
 from ._tool import tool
 
-__all__ = ["ApprovalRequired", "Declaration", "Denied", "NotGuardedWarning", "configure", "session", "tool"]
+__all__ = ["ApprovalRequired", "Declaration", "Denied", "NotGuardedWarning", "configure", "prompt", "session", "tool"]

@@ -5,9 +5,10 @@ import contextlib
 import dataclasses
 import logging
 import os
+import time
 import traceback
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Literal
 
@@ -16,6 +17,8 @@ from ._plain import plain
 
 Does = Literal["reads", "changes", "deletes", "pays", "messages", "grants"]
 Kind = Literal["sql", "command", "code", "path", "url", "dry_run"]
+
+PROMPTS_MAX = 10_000  # that are not sent again
 
 log = logging.getLogger("bizra")
 
@@ -102,6 +105,39 @@ def tell(request: Message) -> None:
         guard.child().send(request)
     except Exception as error:
         log.warning("bizra could not record the end of a call or session: %s", error)
+
+
+def prompt(text: str) -> None:
+    """Tells the guard what the person asked for in this session, so that the targets in it count as theirs.
+
+    The adapters do that by themselves. Never pass a text of a model or a stranger. The guard keeps only hashes.
+    """
+    send_prompts([text], current_session(), _conversation.get())
+
+
+def note_prompts(contents: Iterable[object], conversation: str = "") -> None:
+    """Is `prompt` for an adapter. A content is a text, or a list of parts."""
+    if judged.get(None) is not None:
+        return  # this agent runs inside a tool, so a model wrote its prompt
+
+    parts = (part for content in contents for part in (content if isinstance(content, list | tuple) else [content]))
+    texts = (part.get("text") if isinstance(part, dict) else part for part in parts)
+    send_prompts([text for text in texts if isinstance(text, str)], current_session(), conversation or _conversation.get())
+
+
+def send_prompts(texts: list[str], session: str, conversation: str = "") -> None:
+    """Sends each text once a day, because frameworks repeat the history, and the guard forgets idle conversations."""
+    with contextlib.suppress(OSError):  # the next call reports that the guard does not start
+        child = guard.child()
+        if len(child.prompts) > PROMPTS_MAX:
+            child.prompts.clear()
+
+        request = {"op": "prompt", "agent": guard.agent, "session": session, "conversation": conversation}
+        for text in filter(None, texts):
+            key = hash((session, conversation, text, time.gmtime().tm_yday))
+            if key not in child.prompts:
+                child.send(request | {"prompt": text})
+                child.prompts.add(key)
 
 
 class Call:

@@ -42,6 +42,7 @@ class Child:
         self.waiting: dict[int, Future[Message]] = {}
         self.ids = itertools.count(1)
         self.fault = ""
+        self.prompts: set[int] = set()  # hashes of those that it has got
         threading.Thread(target=self._read, name="bizra guard", daemon=True).start()
 
     def ask(self, request: Message) -> Future[Message]:

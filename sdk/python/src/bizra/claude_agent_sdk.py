@@ -9,7 +9,7 @@ from typing import Any
 
 from claude_agent_sdk import ClaudeAgentOptions, HookMatcher, PermissionResultAllow, PermissionResultDeny, ToolPermissionContext
 
-from ._call import ApprovalRequired, Call, Declarations, Denied, tell
+from ._call import ApprovalRequired, Call, Declarations, Denied, judged, send_prompts, tell
 from ._guard import withheld
 from ._tool import by_name
 
@@ -26,6 +26,7 @@ def govern(options: ClaudeAgentOptions, declarations: Declarations | None = None
     integration, hooks = _Integration(options, declarations), dict(options.hooks or {})
     before = HookMatcher(None, [integration.before], PAUSE_SECONDS_MAX, on_failure="block")
     hooks["PreToolUse"] = [*hooks.get("PreToolUse", []), before]
+    hooks["UserPromptSubmit"] = [*hooks.get("UserPromptSubmit", []), HookMatcher(None, [integration.prompt])]
     for event in ("PostToolUse", "PostToolUseFailure", "Stop"):
         hooks[event] = [*hooks.get(event, []), HookMatcher(None, [integration.after])]
     if options.setting_sources is None and _has_installed_hook(options):
@@ -51,6 +52,14 @@ class _Integration:
         servers = options.mcp_servers if isinstance(options.mcp_servers, dict) else {}
         self.own = [f"mcp__{name}__" for name, server in servers.items() if server.get("type") == "sdk"]
         self.running: dict[str, Call] = {}
+        system: Any = options.system_prompt
+        self.system = system.get("append") if isinstance(system, dict) else system
+
+    async def prompt(self, event: Any, _id: object, _context: object) -> Any:
+        of_model = event.get("agent_id") or judged.get(None) is not None
+        if event.get("source", "user") in ("user", "sdk") and not of_model:
+            send_prompts([text for text in (self.system, event["prompt"]) if isinstance(text, str)], event["session_id"])
+        return {}
 
     async def before(self, event: Any, _id: object, _context: object) -> Any:
         name, arguments = event["tool_name"], event["tool_input"]

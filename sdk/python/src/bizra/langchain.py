@@ -1,11 +1,12 @@
 """Governs the tools of LangChain and LangGraph. A call that needs a person pauses the graph with `interrupt`."""
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from typing import Any
 
 from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
-from langchain_core.messages import ToolMessage
+from langchain_core.messages import HumanMessage, SystemMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph import prebuilt
 from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
@@ -15,7 +16,7 @@ from langgraph.func import task
 from langgraph.runtime import Runtime
 from langgraph.types import interrupt
 
-from ._call import ApprovalRequired, Call, Declarations, Denied, not_guarded
+from ._call import ApprovalRequired, Call, Declarations, Denied, not_guarded, note_prompts
 
 # The answers to a pause that let a signed call run. Every other one is a rejection.
 _YES = (True, "yes", "approve", "approved", {"approved": True}, {"type": "approve"}, {"decisions": [{"type": "approve"}]})
@@ -47,6 +48,9 @@ class Govern(AgentMiddleware[Any, Any]):
         for tool in request.tools:
             if isinstance(tool, dict):  # the provider runs it
                 not_guarded(tool.get("name") or tool.get("type") or tool)
+        if request.system_message:
+            with contextlib.suppress(RuntimeError):  # an async graph has no config before Python 3.11
+                note_prompts([request.system_message.content], _thread(get_config()))
         return handler(request)
 
     async def awrap_model_call(self, request: Any, handler: Any) -> Any:
@@ -56,10 +60,22 @@ class Govern(AgentMiddleware[Any, Any]):
         function = getattr(request.tool, first, None) or getattr(request.tool, second, None)
         call = Call(request.tool_call["name"], request.tool_call["args"], function, self.declarations)
 
-        thread = request.runtime.config.get("configurable", {}).get("thread_id")
-        if thread is not None:
-            call.conversation = str(thread)
+        call.conversation = _thread(request.runtime.config) or call.conversation
+        note_prompts(_prompts(request.state), call.conversation)
         return call
+
+
+def _thread(config: RunnableConfig) -> str:
+    thread = config.get("configurable", {}).get("thread_id")
+    return "" if thread is None else str(thread)
+
+
+def _prompts(state: Any) -> list[object]:
+    """Returns the messages of the person and the application. Middleware marks its own, such as a summary."""
+    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
+    if not isinstance(messages, list):
+        return []
+    return [m.content for m in messages if isinstance(m, HumanMessage | SystemMessage) and "lc_source" not in m.additional_kwargs]
 
 
 def _answers(request: ToolCallRequest) -> list[Any]:

@@ -9,7 +9,7 @@ from agents.tool import maybe_invoke_function_tool_failure_error_function, set_f
 from agents.tool_context import ToolContext
 from agents.util._approvals import evaluate_function_tool_approval
 
-from ._call import ApprovalRequired, Call, Declarations, current_session, not_guarded
+from ._call import ApprovalRequired, Call, Declarations, current_session, not_guarded, note_prompts
 
 A = TypeVar("A", bound=Agent[Any])
 
@@ -28,8 +28,16 @@ def govern(agent: A, declarations: Declarations | None = None) -> A:
         _follow(self, tools, declarations)
         return [_guarded(tool, declarations) if isinstance(tool, FunctionTool) else tool for tool in tools]
 
+    async def get_system_prompt(self: A, run_context: RunContextWrapper[Any]) -> Any:
+        instructions = await base.get_system_prompt(self, run_context)
+        items: list[Any] = run_context.turn_input
+        messages = [item.get("content") for item in items if item.get("role") in ("user", "system", "developer")]
+        note_prompts([instructions, *messages])
+        return instructions
+
     # The SDK has no hook that can deny one call. A subclass, unlike an attribute, survives `clone`.
-    agent.__class__ = type(base.__name__, (base,), {"get_all_tools": get_all_tools, "_bizra_governs": True})
+    members = {"get_all_tools": get_all_tools, "get_system_prompt": get_system_prompt, "_bizra_governs": True}
+    agent.__class__ = type(base.__name__, (base,), members)
     _follow(agent, agent.tools, declarations)
     return agent
 

@@ -4,12 +4,12 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from pydantic_ai import RunContext, ToolReturnPart, exceptions
+from pydantic_ai import RunContext, SystemPromptPart, ToolReturnPart, UserPromptPart, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
-from ._call import ApprovalRequired, Call, Declarations, not_guarded
+from ._call import ApprovalRequired, Call, Declarations, not_guarded, note_prompts
 
 # The framework gives a conversation without a name a UUID of version 7.
 _MADE_UP = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
@@ -47,6 +47,7 @@ class _Toolset(WrapperToolset[Any]):
         call = Call(name, tool_args, getattr(schema, "function", None), self.declarations)
         if ctx.conversation_id and not _MADE_UP.fullmatch(ctx.conversation_id):
             call.conversation = ctx.conversation_id
+        note_prompts(_prompts(ctx), call.conversation)
 
         if not ctx.tool_call_approved and _was_rejected(name, ctx):
             await call.abegin(rejected=True)  # a repeat must not run with the signature of the rejected call
@@ -58,6 +59,16 @@ class _Toolset(WrapperToolset[Any]):
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output
+
+
+def _prompts(ctx: RunContext[Any]) -> list[object]:
+    contents: list[object] = [ctx.prompt]
+    for message in ctx.messages:
+        contents.append(getattr(message, "instructions", None))
+        # The further content of a tool's result has the form of a user's prompt.
+        if not any(isinstance(part, ToolReturnPart) for part in message.parts):
+            contents += [part.content for part in message.parts if isinstance(part, UserPromptPart | SystemPromptPart)]
+    return contents
 
 
 def _was_rejected(tool: str, ctx: RunContext[Any]) -> bool:
