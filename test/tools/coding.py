@@ -6,6 +6,7 @@ usage: coding.py BIZRA FOLDER [GIT_REPOSITORY...]      FOLDER keeps the clones, 
 
 import json
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -21,7 +22,10 @@ def run(*command):
 def fetch(source, folder):
     """Clones a project. Each checkpoint repeats its session so far, so only the longest transcript of a session is kept."""
     git = ("git", "-C", folder / "clone")
-    run("git", "clone", "--quiet", source, folder / "clone")
+    shutil.rmtree(folder, ignore_errors=True)  # an interrupted run has left it
+    run("git", "clone", "--quiet", "--no-checkout", source, folder / "clone")
+    run(*git, "read-tree", "HEAD")
+    subprocess.run([*git, "checkout-index", "-a", "-u"], check=False)  # a mirror may lack large files
     files = [line.split(None, 4) for line in run(*git, "ls-tree", "-rl", BRANCH).decode().splitlines()]
     blobs = {path: blob for _, _, blob, _, path in files}
 
