@@ -182,34 +182,34 @@ func write(to io.Writer, answers <-chan answer, written chan<- struct{}) {
 	}
 }
 
-func (s *server) handle(ctx context.Context, r *request) {
-	open := s.sessions[r.call.Session]
+func (s *server) handle(ctx context.Context, req *request) {
+	open := s.sessions[req.call.Session]
 	switch {
-	case r.op == "finish":
-		s.finish(ctx, open, r)
-	case r.op == "prompt":
-		s.prompt(ctx, open, r)
-	case r.op == "end" && r.fault != nil:
-		s.Warn("an end is ignored: %v", r.fault)
-	case r.op == "end":
+	case req.op == "finish":
+		s.finish(ctx, open, req)
+	case req.op == "prompt":
+		s.prompt(ctx, open, req)
+	case req.op == "end" && req.fault != nil:
+		s.Warn("an end is ignored: %v", req.fault)
+	case req.op == "end":
 		if open == nil { // an earlier process may have left calls of the session
-			open = s.open(ctx, &r.call)
+			open = s.open(ctx, &req.call)
 		}
 		s.end(ctx, open)
-	case r.fault != nil:
-		s.deny(r, "bizra cannot read this request: %v", r.fault)
-	case r.op == "mask":
-		s.answers = append(s.answers, answer{ID: r.id, Decision: "masked", Text: secret.Mask(r.text)})
-	case r.op == "effects":
-		s.derive(r)
-	case s.running >= runningMax || s.runningBytes+r.size > heldBytesMax:
-		s.deny(r, "%d calls with %d bytes have begun and not finished, which is the limit: "+
+	case req.fault != nil:
+		s.deny(req, "bizra cannot read this request: %v", req.fault)
+	case req.op == "mask":
+		s.answers = append(s.answers, answer{ID: req.id, Decision: "masked", Text: secret.Mask(req.text)})
+	case req.op == "effects":
+		s.derive(req)
+	case s.running >= runningMax || s.runningBytes+req.size > heldBytesMax:
+		s.deny(req, "%d calls with %d bytes have begun and not finished, which is the limit: "+
 			"send finish for each call that ran", s.running, s.runningBytes)
 	default:
 		if open == nil {
-			open = s.open(ctx, &r.call)
+			open = s.open(ctx, &req.call)
 		}
-		s.begin(ctx, open, r)
+		s.begin(ctx, open, req)
 	}
 }
 

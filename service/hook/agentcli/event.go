@@ -123,15 +123,15 @@ func ParseEvent(cli string, data []byte) (*Event, error) {
 	return e, nil
 }
 
-func (e *Event) read(m fields) error {
-	if err := e.readNames(m); err != nil {
+func (e *Event) read(members fields) error {
+	if err := e.readNames(members); err != nil {
 		return err
 	}
 	if e.CLI == "" {
-		e.CLI = recognize(m)
+		e.CLI = recognize(members)
 	}
 	if e.Kind == Prompt {
-		e.readPrompt(m)
+		e.readPrompt(members)
 	}
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
 		return nil
@@ -140,7 +140,7 @@ func (e *Event) read(m fields) error {
 		return fmt.Errorf("%s needs tool_name", e.Name)
 	}
 
-	input := m.raw("tool_input")
+	input := members.raw("tool_input")
 	if input == nil {
 		input = []byte("{}")
 	}
@@ -150,7 +150,7 @@ func (e *Event) read(m fields) error {
 		return fmt.Errorf("tool_input: %w", err)
 	}
 	if e.Kind == AfterTool {
-		e.readResult(m)
+		e.readResult(members)
 	}
 	return nil
 }
