@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
@@ -61,8 +60,7 @@ func (g *Governor) earlierThan(call *Call) ([]condition.EarlierCall, error) {
 	var complete bool
 	var first *pendingCall
 
-	unjudged := &attempt{call: call, ruled: &RuleDecision{}, line: &store.LogLine{}}
-	unjudged.pending = g.pendingWithStep(unjudged, &outbox.StepData{})
+	unjudged := g.unjudged(call)
 	err := g.Store.View(func(tx *store.Tx) {
 		stored, complete = tx.Earlier(call.Session)
 		first = g.findFirstIntegration(tx, unjudged)

@@ -175,7 +175,7 @@ func (g *Governor) subjectOf(call *Call) *subject {
 		project: settings.ProjectOf(call.Folder),
 		ofSDK:   call.isOfSDK(),
 		rate: func(targets []origin.Target) (origin.Rating, error) {
-			return g.rate(call.conversationName(), targets)
+			return g.rate(g.conversationToRate(call), targets)
 		},
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/store"
 )
 
@@ -52,6 +53,29 @@ func (g *Governor) findFirstIntegration(tx *store.Tx, att *attempt) *pendingCall
 		}
 	}
 	return g.findAtGateway(tx, att)
+}
+
+// unjudged returns just enough of an attempt for [Governor.findFirstIntegration].
+func (g *Governor) unjudged(call *Call) *attempt {
+	att := &attempt{call: call, ruled: &RuleDecision{}, line: &store.LogLine{}}
+	att.pending = g.pendingWithStep(att, &outbox.StepData{})
+	return att
+}
+
+// conversationToRate returns the conversation in which a call's targets are looked up. A proxy sees no prompts, so it
+// uses the session of a hook that has passed the call. Otherwise it would ask about targets that the person named.
+func (g *Governor) conversationToRate(call *Call) string {
+	if call.Event != EventMCP {
+		return call.conversationName()
+	}
+
+	var first *pendingCall
+	att := g.unjudged(call)
+	err := g.Store.View(func(tx *store.Tx) { first = g.findFirstIntegration(tx, att) })
+	if err != nil || first == nil {
+		return call.conversationName()
+	}
+	return first.CLI
 }
 
 // isOpenTo reports whether a call with the same id can be this one, as a further integration sees it.
