@@ -15,6 +15,7 @@ is anybody else. docs/guides/models.md is the guide.`,
 
 	cmd.AddCommand(
 		newModelsShareCommand(),
+		newModelsEarningsCommand(),
 		newModelsAuditCommand(),
 		newModelsCalibrateCommand(),
 	)

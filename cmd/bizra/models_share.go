@@ -8,8 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/pool"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -19,6 +22,8 @@ type modelsShareOptions struct {
 	announce  []string
 	maxTokens int
 	maxTime   time.Duration
+	payTo     string
+	prices    []float64
 }
 
 func newModelsShareCommand() *cobra.Command {
@@ -30,8 +35,9 @@ func newModelsShareCommand() *cobra.Command {
 		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs
 a receipt for each answer. It runs until you stop it. Others must be able to reach its address, because there is no
 relay. docs/guides/pool.md is the guide.`,
-		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430",
-		RunE:    opts.run,
+		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430\n" +
+			"  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430 --pay-to acme --credits-per-million 20,80",
+		RunE: opts.run,
 	}
 
 	cmd.Flags().StringArrayVar(&opts.listen, "listen", nil,
@@ -40,6 +46,10 @@ relay. docs/guides/pool.md is the guide.`,
 		"`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
 	cmd.Flags().IntVar(&opts.maxTokens, "max-tokens", 1024, "most tokens of one answer")
 	cmd.Flags().DurationVar(&opts.maxTime, "max-time", 5*time.Minute, "longest time for one answer")
+	cmd.Flags().StringVar(&opts.payTo, "pay-to", "", "`owner` that callers pay (default: answers are free)")
+	cmd.Flags().Float64SliceVar(&opts.prices, "credits-per-million", nil,
+		"`prices` for a million tokens of input and of output, such as 20,80")
+	cmd.Flag("credits-per-million").DefValue = ""
 	checkFirst(cmd, func() error {
 		if len(opts.listen) == 0 {
 			return usagef("--listen is missing: name an address that others can reach, such as /ip4/0.0.0.0/tcp/4430")
@@ -47,10 +57,24 @@ relay. docs/guides/pool.md is the guide.`,
 		if limit := opts.maxTime; opts.maxTokens < 1 || limit <= 0 || limit > pool.TimeMax {
 			return usagef("--max-tokens must be at least 1, and --max-time above 0 and at most %v", pool.TimeMax)
 		}
-		return nil
+		return opts.checkTariff()
 	})
 
 	return cmd
+}
+
+func (opts *modelsShareOptions) checkTariff() error {
+	if opts.payTo == "" && opts.prices == nil {
+		return nil
+	}
+
+	if fsm.CheckAgentID(opts.payTo) != nil { // owners' names have the form of agent ids
+		return usagef("--pay-to must name the owner that gets the credits, such as acme")
+	}
+	if err := models.CheckCredits(opts.prices); err != nil {
+		return usagef("--credits-per-million %w, such as 20,80", err)
+	}
+	return nil
 }
 
 func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
@@ -78,7 +102,10 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	tariff := pool.NewTariff(opts.payTo, opts.prices, offer.TokensMax)
 	p, err := pool.Share(pool.Config{
+		Tariff: tariff,
+		Dir:    gov.Dir,
 		Offer:  offer,
 		Region: region,
 		Log:    slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
@@ -93,13 +120,13 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	printOffer(cmd.OutOrStdout(), gov.Config.Name, offer, p.Addresses())
+	printOffer(cmd.OutOrStdout(), gov.Config.Name, offer, tariff, p.Addresses())
 	<-cmd.Context().Done()
 	return p.Close()
 }
 
 // printOffer prints a valid models.yaml.
-func printOffer(w io.Writer, name string, o *pool.Offer, addresses []string) {
+func printOffer(w io.Writer, name string, o *pool.Offer, tariff pool.Tariff, addresses []string) {
 	fmt.Fprintln(w, "# Others add this to their models.yaml, and run `bizra hook sign`.")
 	if !o.Auditable() {
 		fmt.Fprintln(w, "# The receipts allow no audit: that needs llama.cpp, and the digest of the weights.")
@@ -108,6 +135,47 @@ func printOffer(w io.Writer, name string, o *pool.Offer, addresses []string) {
 	for _, other := range addresses[1:] {
 		fmt.Fprintf(w, "    # or: %s\n", other)
 	}
+	if tariff.PayTo != "" {
+		fmt.Fprintf(w, "    pay_to: %q\n    credits_per_million: %s\n", tariff.PayTo, tariff.Prices())
+		fmt.Fprintln(w, "    credits_per_day: 10 # choose your own limit")
+	}
 	fmt.Fprintf(w, "    models:\n      %q: {input: 0, output: 0, max_output: %d, weights: %q}\n",
 		o.Model, o.TokensMax, o.Weights)
+}
+
+func newModelsEarningsCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "earnings",
+		Short: "Show what others have paid for your shared models",
+		Args:  takes(),
+		Long: `earnings lists the credits that each owner has paid ahead, and how many of them its answers have used.
+Free answers are not counted. docs/guides/pool.md is the guide.`,
+		Example: "  bizra models earnings",
+		RunE:    runModelsEarnings,
+	}
+}
+
+func runModelsEarnings(cmd *cobra.Command, _ []string) error {
+	gov, err := userdir.OpenGovernor()
+	if err != nil {
+		return err
+	}
+
+	owners, err := pool.Earnings(gov.Dir)
+	if err != nil {
+		return err
+	}
+
+	return show(cmd, map[string]any{"earnings": owners}, func(w io.Writer) {
+		if len(owners) == 0 {
+			fmt.Fprintln(w, "Nobody has paid yet. `bizra models share --help` shows how to set a price.")
+			return
+		}
+
+		fmt.Fprintln(w, "OWNER\tANSWERS\tPAID\tUSED")
+		for _, from := range owners {
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n",
+				from.Owner, from.Answers, market.FormatCredits(from.Paid), market.FormatCredits(from.Used))
+		}
+	})
 }

@@ -58,6 +58,7 @@ type gateway struct {
 	governor *govern.Governor
 	registry *models.Registry
 	peers    *pool.Peers
+	wallet   *pool.Wallet
 	sessions sessions
 	hidden   hiddenCalls
 	learned  *lru.Cache[textKey, struct{}] // see [gateway.learn]
@@ -79,7 +80,7 @@ func newGateway(g *govern.Governor) *gateway {
 	peers := &pool.Peers{}
 	learned, _ := lru.New[textKey, struct{}](learnedMax) // fails only if the size is not positive
 	return &gateway{
-		governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
+		governor: g, peers: peers, wallet: newWallet(g), quota: newQuota(requestsMax, bodiesBytesMax),
 		sessions: newSessions(), learned: learned,
 		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To}),
 	}

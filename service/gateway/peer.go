@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/pool"
@@ -23,6 +24,10 @@ const (
 	receiptsMax = 100
 )
 
+func newWallet(governor *govern.Governor) *pool.Wallet {
+	return pool.NewWallet(governor.Dir, func() pool.Bank { return governor.Connect(client.Config{RetriesMax: 3}) })
+}
+
 // contextFor returns the context of a request to a target. A peer is called with the agent's own key.
 func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, error) {
 	if t.Backend.Peer == "" {
@@ -30,19 +35,27 @@ func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, er
 	}
 	id := g.governor.AgentID(x.token.Agent)
 	key, err := g.governor.Key(id)
-	return pool.WithCall(x.r.Context(), &pool.Call{AgentID: id, Key: key, KeyFile: g.governor.KeyPath(id)}), err
+	return pool.WithCall(x.r.Context(), &pool.Call{
+		AgentID: id,
+		Key:     key,
+		KeyFile: g.governor.KeyPath(id),
+		Terms:   pool.TermsOf(t),
+		Wallet:  g.wallet,
+	}), err
 }
 
-// addReceipt adds a peer's receipt to the record of its answer, or says that it is missing or false. ctx is that of the
-// request to the peer.
+// addReceipt settles the call of a peer. It adds the receipt to the record of the answer, or says that it is missing or
+// false. ctx is that of the request to the peer.
 func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.ModelAnswer) {
 	call := pool.CallOf(ctx)
-	if call == nil || !call.Answered() {
+	if call == nil {
 		return
 	}
 
-	text, err := call.Receipt(t.Model, t.Weights)
+	text, err := call.Finish(t.Model, t.Weights)
 	switch {
+	case !call.Answered():
+		return
 	case errors.Is(err, pool.ErrNoReceipt):
 		a.ReceiptDigest = receipt.Missing
 	case err != nil:
@@ -61,8 +74,7 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 // limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
 // at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
 func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
-	const templateTokensMax = 2048
-	inputMax += templateTokensMax
+	inputMax += pool.TemplateTokensMax
 	outputMax = min(outputMax, int64(len(a.Body)))
 	if a.InputTokens+a.CachedTokens > inputMax || a.OutputTokens > outputMax {
 		a.InputTokens = min(a.InputTokens, inputMax)

@@ -495,3 +495,20 @@ func TestEmbeddingsNameABackendAndAModel(t *testing.T) {
 		}
 	}
 }
+
+func TestTermsOfPayment(t *testing.T) {
+	for terms, want := range map[string]string{
+		"pay_to: acme, credits_per_million: [0.5, 100000], credits_per_day: 1": "<nil>",
+		"credits_per_million: [1, 1], credits_per_day: 1":                      "pay_to",
+		"pay_to: acme, credits_per_million: [1], credits_per_day: 1":           "two prices",
+		"pay_to: acme, credits_per_million: [-1, 1], credits_per_day: 1":       "two prices",
+		"pay_to: acme, credits_per_million: [1, 100001], credits_per_day: 1":   "two prices",
+		"pay_to: acme, credits_per_million: [1, 1]":                            "credits_per_day",
+		"pay_to: acme, credits_per_million: [1, 1], credits_per_day: 100001":   "credits_per_day",
+	} {
+		_, err := Parse([]byte("backends: {bob: {tier: pool, peer: /p2p/x, models: {m: {}}, " + terms + "}}"))
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("a peer with %s gives %v, want %s", terms, err, want)
+		}
+	}
+}

@@ -37,6 +37,7 @@ type Region interface {
 	Holder(ctx context.Context, owner string) (*client.Holder, error)
 	License(ctx context.Context, number int64) (*client.License, error)
 	Market(ctx context.Context) (*client.Market, error)
+	Receipt(ctx context.Context, id string) (*client.Receipt, error)
 }
 
 func refuse(status int, format string, args ...any) *reply {

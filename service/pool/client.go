@@ -70,12 +70,17 @@ type Call struct {
 	AgentID string
 	Key     *pci.PrivateKey
 	KeyFile string // for the commands that a refusal suggests
+	Terms   Terms
+	Wallet  *Wallet // needed if the terms have a payee
 
 	hello    hello
 	provider peer.ID
 	request  []byte
 	answer   []byte // as far as it was received; nil if the provider has not begun one
 	receipt  []byte
+	events   bool // the answer is a stream of events
+	declined bool // the call ended in a way that costs nothing
+	tab      *tab // nil unless the wallet counts the call
 }
 
 type callKey struct{}
@@ -97,9 +102,23 @@ func (c *Call) Answered() bool { return c.answer != nil }
 // ErrNoReceipt means that a provider sent no receipt.
 var ErrNoReceipt = errors.New("the provider sent no receipt")
 
-// Receipt returns the provider's receipt, if it is for this call and for the answer that arrived. Close the response's
-// body first. If weights is not "", the receipt must name that digest.
-func (c *Call) Receipt(model, weights string) ([]byte, error) {
+// Finish settles a call, and must follow each request, after the response's body is closed. It returns the provider's
+// receipt, if that is for this call and for the answer that arrived, and charges no more than the terms allow. If
+// weights is not "", the receipt must name that digest. The error matches [ErrNoReceipt] if there is none.
+func (c *Call) Finish(model, weights string) ([]byte, error) {
+	signed, err := c.verify(model, weights)
+	if c.tab != nil {
+		err = c.tab.settle(signed, err)
+		c.tab = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.receipt, nil
+}
+
+// verify checks all of the receipt but its amounts.
+func (c *Call) verify(model, weights string) (*receipt.Receipt, error) {
 	if c.receipt == nil {
 		return nil, ErrNoReceipt
 	}
@@ -118,7 +137,7 @@ func (c *Call) Receipt(model, weights string) ([]byte, error) {
 		return nil, errors.New("the receipt names another model or other weights than models.yaml")
 	}
 
-	return c.receipt, nil
+	return r, nil
 }
 
 type transport struct {
@@ -150,7 +169,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("a peer answers only an agent's requests for inference")
 	}
 
-	c.hello = hello{c.AgentID, api, rand.Text()}
+	c.hello = hello{c.AgentID, api, rand.Text(), c.Terms.Tariff}
 	c.provider = to.ID
 	if c.request, err = io.ReadAll(io.LimitReader(r.Body, requestBytesMax+1)); err != nil {
 		return nil, err
@@ -184,29 +203,22 @@ func (t transport) open(ctx context.Context, key *pci.PrivateKey, to peer.AddrIn
 // ask sends the request, and returns when the answer begins.
 func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error) {
 	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
-	var got reply
-	exchange := func(message any, wait time.Duration) error {
-		got = reply{}
-		_ = s.SetDeadline(time.Now().Add(wait))
-		if err := p2p.WriteMessage(s, requestBytesMax+frameOverhead, message); err != nil {
-			return err
-		}
-		return p2p.ReadMessage(s, replyBytesMax, &got)
-	}
-
-	err := exchange(c.hello, 3*stepTimeout)
-	if err == nil && got.Status == http.StatusContinue {
-		err = exchange(c.request, TimeMax+stepTimeout)
-	}
-
+	got, err := c.negotiate(ctx, s)
 	stop()
+	if why, unpaid := errors.AsType[unpaidError](err); unpaid {
+		got = *refuse(http.StatusPaymentRequired, "%s", why)
+		err = nil
+	}
+
 	if err == nil && got.Status == http.StatusOK && got.Refusal == "" {
 		b := &body{call: c, stream: s}
 		b.stop = context.AfterFunc(ctx, b.cancel)
 		c.answer = []byte{}
+		c.events = got.Events
 		return got.response(b), nil
 	}
 
+	c.declined = err == nil
 	_ = s.Reset()
 	switch err = p2p.StreamError(ctx, err); {
 	case errors.Is(err, p2p.ErrBusy):
@@ -219,6 +231,48 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 	}
 
 	return c.refused(&got), nil
+}
+
+// negotiate sends the hello, the request and any payments. It returns the reply that begins or refuses the answer.
+func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, error) {
+	const stepWait, modelWait = 3 * stepTimeout, TimeMax + stepTimeout
+
+	got, err := exchange(stream, c.hello, stepWait)
+	if err != nil || got.Status != http.StatusContinue {
+		return got, err
+	}
+	if err := c.openTab(); err != nil {
+		return reply{}, err
+	}
+
+	got, err = exchange(stream, c.request, modelWait)
+	if err != nil || !got.demands() {
+		return got, err
+	}
+	if c.tab == nil {
+		return reply{}, unpaidError("the provider asks for credits, but its backend in models.yaml has no pay_to")
+	}
+
+	got, err = c.tab.pay(ctx, func(shown payment) (reply, error) { return exchange(stream, shown, stepWait) })
+	if err != nil {
+		return reply{}, fmt.Errorf("pay for the request: %w", err)
+	}
+	if got.Status != http.StatusContinue {
+		return got, nil
+	}
+	return exchange(stream, nil, modelWait)
+}
+
+// exchange sends a message, unless it is nil, and waits for the next reply.
+func exchange(s network.Stream, message any, wait time.Duration) (got reply, err error) {
+	_ = s.SetDeadline(time.Now().Add(wait))
+	if message != nil {
+		err = p2p.WriteMessage(s, requestBytesMax+frameOverhead, message)
+	}
+	if err == nil {
+		err = p2p.ReadMessage(s, replyBytesMax, &got)
+	}
+	return got, err
 }
 
 // refused returns a refusal as an error of the call's API.

@@ -65,6 +65,10 @@ func (*region) Market(context.Context) (*client.Market, error) {
 	return m, nil
 }
 
+func (*region) Receipt(context.Context, string) (*client.Receipt, error) {
+	return nil, client.ErrNotFound
+}
+
 type backend func(*http.Request) (*http.Response, error)
 
 func (b backend) RoundTrip(r *http.Request) (*http.Response, error) { return b(r) }
@@ -202,7 +206,7 @@ func TestAUnitIsOneRequest(t *testing.T) {
 	hangUp()
 	_, err := io.ReadAll(first.Body)
 	_ = first.Body.Close()
-	if _, fault := call.Receipt("m", "w"); err == nil || fault != nil {
+	if _, fault := call.Finish("m", "w"); err == nil || fault != nil {
 		t.Errorf("an interrupted answer ends with %v, and its receipt has the fault %v; want an error and no fault",
 			err, fault)
 	}
@@ -316,7 +320,7 @@ func TestAByzantineProvider(t *testing.T) {
 	} {
 		lie(change)
 		c, _ := f.expect(question, 200, "answer")
-		if _, err := c.Receipt("m", "w"); (err == nil) != (name == "nothing") || errors.Is(err, ErrNoReceipt) != (name == "receipt") {
+		if _, err := c.Finish("m", "w"); (err == nil) != (name == "nothing") || errors.Is(err, ErrNoReceipt) != (name == "receipt") {
 			t.Errorf("the provider changes %s, and the check of its receipt gives %v", name, err)
 		}
 	}

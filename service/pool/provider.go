@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
+	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/models/dialect"
@@ -28,6 +30,8 @@ type Config struct {
 	*Offer
 	Host   p2p.Config // its key signs the receipts
 	Region Region
+	Tariff Tariff
+	Dir    string       // the home, which has the accounts
 	Log    *slog.Logger // gets a line for each request, without its text
 }
 
@@ -36,6 +40,7 @@ type Provider struct {
 	cfg      Config
 	host     host.Host
 	handlers sync.WaitGroup
+	till     till
 
 	mu        sync.Mutex
 	closed    bool
@@ -69,6 +74,7 @@ func Share(cfg Config) (*Provider, error) {
 	p := &Provider{
 		cfg: cfg, host: h, strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
 		known: map[peer.ID]*allowance{}, inUse: map[int64]int64{}, freed: make(chan struct{}),
+		till: till{book: book{path: filepath.Join(cfg.Dir, fileEarnings)}, reserved: map[string]int64{}},
 	}
 	h.SetStreamHandler(Protocol, p.handle)
 	return p, nil
@@ -127,6 +133,11 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		return refusal
 	}
 
+	owed, refusal := p.openBill(caller, licenses[0].Owner)
+	if refusal != nil {
+		return refusal
+	}
+
 	license, refusal := p.takeUnit(licenses)
 	if refusal != nil {
 		return refusal
@@ -159,6 +170,11 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		return refusal
 	}
 
+	if refusal := p.collect(stream, owed, caller.API, request); refusal != nil {
+		return refusal
+	}
+	defer p.till.release(owed)
+
 	ctx, stop := p.whileWanted(stream)
 	defer stop()
 
@@ -170,15 +186,24 @@ func (p *Provider) serve(stream network.Stream, caller hello) *reply {
 		return refusal
 	}
 
-	// The unit is freed before the last part is sent, so that the caller's next request finds it free.
 	sent, err := relay(stream, answer)
-	free()
+	last := part{End: true, Broken: err != nil}
 
 	// Closing the body stops the model, if the answer is not whole.
 	_ = answer.Body.Close()
-	_ = write(stream, part{End: true, Broken: err != nil, Receipt: p.sign(draft, sent)})
-	p.cfg.Log.Info("answered",
-		"agent", caller.Agent, "license", license.Number, "bytes", len(sent), "whole", err == nil)
+	draft.Cost, draft.Balance, err = p.till.charge(owed, hasEvents(answer), sent)
+
+	// The unit is freed before the last part is sent, so that the caller's next request finds it free.
+	free()
+	if err == nil {
+		last.Receipt = p.sign(draft, sent)
+	} else {
+		p.cfg.Log.Error("cannot keep the accounts, so the answer has no receipt", "error", err)
+	}
+
+	_ = write(stream, last)
+	p.cfg.Log.Info("answered", "agent", caller.Agent, "license", license.Number, "bytes", len(sent),
+		"whole", !last.Broken, "credits", market.FormatCredits(draft.Cost))
 	return nil
 }
 
@@ -217,12 +242,13 @@ func (p *Provider) failure(ctx context.Context, answer *http.Response, err error
 	return refuse(http.StatusBadGateway, "the provider's model answered with the status %d", answer.StatusCode)
 }
 
+func hasEvents(answer *http.Response) bool {
+	return strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream")
+}
+
 // relay passes a backend's answer on as it arrives, and returns what it has sent.
 func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
-	err = write(s, reply{
-		Status: http.StatusOK,
-		Events: strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream"),
-	})
+	err = write(s, reply{Status: http.StatusOK, Events: hasEvents(answer)})
 	for buffer := make([]byte, partBytesMax); err == nil; {
 		var n int
 		n, err = answer.Body.Read(buffer)

@@ -23,7 +23,7 @@ import (
 func poolUser(t *testing.T, r *Region, name string) *user {
 	t.Helper()
 	u := newUser(t)
-	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], name, "--owner", "team"))
+	u.must("up", "--yes", "--team", laptopLine(r, r.Voters[0], name, "--owner", name+"-team"))
 	return u
 }
 
@@ -101,7 +101,9 @@ func TestPoolOfPeers(t *testing.T) {
 	provider.says(0, "^added here$", "models", "add", model.start(t, 0), "--name", "here", "--yes")
 	provider.says(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models", "list")
 	printed := ""
-	for out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0"); !strings.Contains(printed, "weights:"); {
+	out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0",
+		"--pay-to", "bob-team", "--credits-per-million", "2,80")
+	for !strings.Contains(printed, "weights:") {
 		line, err := out.ReadString('\n')
 		printed += line
 		if err != nil {
@@ -139,9 +141,12 @@ func TestPoolOfPeers(t *testing.T) {
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
 	consumer.says(0, `^pool +bob +up +m `, "models", "list")
 
-	// A receipt is a text in the region, which only readers get.
-	reader := operateAt(r, voter, "token", "create", "--name", "auditor", "--role", "reader")
-	consumer.env = append(consumer.env, "BIZRA_TOKEN="+strings.TrimSpace(reader))
+	provider.says(0, `^ada-team +2 +1 +0.000804$`, "models", "earnings")
+	if payee, err := voter.Client().Holder(t.Context(), "bob-team"); err != nil || payee.Balance != 1_000_000 {
+		t.Errorf("the payee's account is %+v (%v), want one credit", payee, err)
+	}
+
+	// The caller has no login and no token.
 	checkAudits(t, consumer, model, proof)
 	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)

@@ -56,6 +56,10 @@ type Receipt struct {
 	Request  string `json:"request"` // as the consumer sent it
 	Answer   string `json:"answer"`  // digest of the answer's bytes as they were sent
 
+	// What the answer cost, and what the consumer then had left at the provider, in millionths of a credit.
+	Cost    int64 `json:"cost_micro,omitempty"`
+	Balance int64 `json:"balance_micro,omitempty"`
+
 	// The rest is empty, as far as the request or the answer allows no audit.
 	Sampling Sampling `json:"sampling,omitzero"`
 	Text     string   `json:"text,omitempty"`
