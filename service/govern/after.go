@@ -24,7 +24,7 @@ func (g *Governor) After(ctx context.Context, call *Call, result Result) error {
 		// This comes second, so that a call which is judged afterward is not rated by its own result. The gateway has
 		// no input here, and calls [Governor.Read].
 		if call.Event != EventGateway {
-			err = cmp.Or(err, current.learnResult(ctx, declared, result.Output))
+			err = cmp.Or(err, current.learnResult(ctx, declared, result))
 		}
 		if err != nil {
 			return err

@@ -110,6 +110,9 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 		decision = g.deliver(ctx, att, decision)
 	}
 	decision.Reason += falseAlarmHint
+	if g.keepExcerpt(att) {
+		decision.Reason += reportHint
+	}
 	if policy, _ := g.PolicyOrDefault(); len(g.Unsigned(policy)) > 0 {
 		decision.Reason += unsignedHint
 	}

@@ -123,7 +123,8 @@ type Decision struct {
 type Result struct {
 	Failed bool
 	Output []byte // what the tool returned, or its error; usually JSON
-	// Warn receives a text for the agent and its user if the agent seems to be in a loop. It may be nil.
+	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and one if the result has
+	// a reported passage. It may be nil.
 	Warn func(text string)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/patterns"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
@@ -41,6 +42,8 @@ type processState struct {
 	reservations reservations
 	falseAlarms  falseAlarms
 	unstored     unstoredDenials
+	recent       patterns.Recent
+	passages     patterns.Matcher
 
 	recallTimeout time.Duration // the constant, except in tests
 }

@@ -97,6 +97,19 @@ func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
 	}
 
 	rating, err := about.ratingOf(traced)
+	ruled := j.judgeRated(about, traced, rating)
+
+	// Others make the patterns, so one must not deny a call, even under a rule that denies outside targets.
+	if ruled.Verdict == effect.Deny && rating.Alarm != "" && len(rating.Noise) == 0 {
+		rating.Alarm = ""
+		ruled = j.judgeRated(about, traced, rating)
+	}
+
+	ruled.ratingErr = err
+	return ruled
+}
+
+func (j *Judge) judgeRated(about *subject, traced *origin.Call, rating origin.Rating) RuleDecision {
 	counts := countsOf(rating)
 	withOrigin := func(findings []guard.Finding) []guard.Finding {
 		if counts.Noise == 0 {
@@ -105,11 +118,10 @@ func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
 		return traced.Mark(findings)
 	}
 
-	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(call)) }
+	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(traced.Call)) }
 	ruled := j.byAllLayers(about, withOrigin(traced.Findings), examine)
 	ruled.Rating = rating
 	ruled.Targets = counts
-	ruled.ratingErr = err
 	return ruled
 }
 

@@ -61,15 +61,20 @@ func (g *Governor) Read(ctx context.Context, call *Call, output []byte) error {
 		return err
 	}
 	return g.report(ctx, call, func(ctx context.Context, current *Governor) error {
-		return current.learnResult(ctx, withDeclaration(current.Tools(), call), output)
+		return current.learnResult(ctx, withDeclaration(current.Tools(), call), Result{Output: output})
 	})
 }
 
 // learnResult has a transaction of its own, because the agent has read the result even if the outbox is full.
-func (g *Governor) learnResult(ctx context.Context, call *Call, output []byte) error {
+func (g *Governor) learnResult(ctx context.Context, call *Call, result Result) error {
 	judge, _ := g.liveJudge() // judging the call has reported the error
 	traced := judge.trace(liveCall(call, g.Dir), call.isOfSDK())
-	lesson := lessonOf(g.originKey(call.conversationName()), traced, output)
+	lesson := lessonOf(g.originKey(call.conversationName()), traced, result.Output)
+
+	g.keepProse(call, lesson)
+	if warning := g.matchPassages(lesson); warning != "" && result.Warn != nil {
+		result.Warn(warning)
+	}
 	return g.storeLesson(ctx, call.conversationName(), lesson)
 }
 

@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/userhome"
@@ -157,8 +158,8 @@ func CallOf(e *agentcli.Event) *govern.Call {
 
 func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
 	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) {
-		a.Context = text
-		a.Warning = text
+		a.Context = strings.TrimSpace(a.Context + " " + text)
+		a.Warning = a.Context
 	}}
 	if r.Output == nil {
 		r.Output, _ = json.Marshal(e.Error) // a string can always be encoded
