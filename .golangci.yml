@@ -70,6 +70,7 @@ linters:
             - "!$test"
             - "!${config-path}/fsm/certificate/**" # a format that the state machine does not use
             - "!${config-path}/fsm/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
+            - "!${config-path}/fsm/pattern/fingerprint.go" # clients split texts into words; the state machine never does
             - "!${config-path}/fsm/fsmtest/**"
             - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
             - "!${config-path}/fsm/store/pebblestore/**"

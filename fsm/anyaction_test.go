@@ -33,7 +33,7 @@ func (c *chooser) sender(actionName string) *fsmtest.Sender {
 	switch {
 	case rapid.IntRange(0, 3).Draw(c.rt, "any sender") == 3:
 		return rapid.SampledFrom(c.senders).Draw(c.rt, "sender")
-	case action.NeedsOperator(actionName), actionName == action.ApprovalGrant:
+	case action.NeedsOperator(actionName), actionName == action.ApprovalGrant, actionName == action.PatternReport:
 		return c.senders[len(c.senders)-1]
 	case strings.HasPrefix(actionName, "child."):
 		return c.child.as("a")

@@ -225,6 +225,8 @@ func (c *chooser) data(action string) map[string]any {
 			"ancestor": rapid.SampledFrom(c.heads).Draw(c.rt, "ancestor").Head,
 			"reason":   c.text(1024),
 		}
+	case "pattern.report":
+		return injectionReport(note("", c.text(4096))["text"])
 	case "pattern.elevate":
 		return elevated("name", c.text(128), "statement", c.text(2048), "observations", c.count())
 	case "approval.end":

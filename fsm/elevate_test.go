@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
@@ -187,4 +188,21 @@ func TestReportsOfAChild(t *testing.T) {
 	if _, err := fsm.Rederive(t.Context(), r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func injectionReport(text any) map[string]any {
+	return map[string]any{"region": "a", "conversation": "0123456789abcdef", "text": text}
+}
+
+func TestOnlyPeopleReportAndNoTextEntersTheLedger(t *testing.T) {
+	r := newRig(t, fsmtest.New(1, 3))
+	agent := r.owned("alice", "acme", false)
+	person := r.owned("boss", "acme", true)
+	longest := detached.Digest{Length: pattern.ReportBytesMax}.Fields()
+	tooLong := detached.Digest{Length: pattern.ReportBytesMax + 1}.Fields()
+
+	r.want(pci.Success, person.Sign(action.PatternReport, injectionReport(longest), ""))
+	r.want(pci.RejectRoleViolation, agent.Sign(action.PatternReport, injectionReport(longest), ""))
+	r.want(pci.RejectSchema, person.Sign(action.PatternReport, injectionReport(tooLong), ""))
+	r.want(pci.RejectSchema, person.Sign(action.PatternReport, injectionReport("plain text"), ""))
 }

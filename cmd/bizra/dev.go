@@ -177,7 +177,8 @@ func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), dev.TrafficDuration)
 	var agents sync.WaitGroup
 	agents.Go(func() {
-		if err := f.RunTraffic(ctx, trafficPause); err != nil {
+		say := func(sentence string) { note(cmd, "%s", sentence) }
+		if err := f.RunTraffic(ctx, trafficPause, say); err != nil {
 			note(cmd, "bizra: the example agents have stopped: %v", err)
 		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			note(cmd, "The example agents have stopped after an hour, to save disk space. The federation still runs.")

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,17 +16,22 @@ import (
 )
 
 func newPatternsCommand() *cobra.Command {
-	return group("pattern", "Share and show patterns that agents have learned",
-		`A pattern is something that an agent has learned in its sessions. The agent puts it into words and signs it,
+	return group("pattern", "Report, find and show patterns, such as injected passages",
+		`People report injected text, and a finder publishes fingerprints of the passages that their reports share. In
+all regions, a session that reads such a passage then needs a person's approval to act. This recognizes only copies.
+
+A pattern can also be something that an agent has learned in its sessions. The agent puts it into words and signs it,
 so that other regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential ·
 ln(1 + observations). Belief, entropy and observations are claims of the agent.
 
 In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number
 of children that report them.`,
 		`  bizra pattern list
-  bizra pattern show 7564d2…
+  bizra pattern show injected-3fa81c07
+  bizra pattern find --watch --key finder.key
   bizra pattern publish --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
       --entropy 0.1 --observations 40`,
+		newPatternsFindCommand(),
 		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand(),
 		newPatternsReportCommand())
 }
@@ -37,6 +43,8 @@ type patternsListOptions struct {
 	agent  string
 	name   string
 	limit  int
+
+	finders []string // of the constitution
 }
 
 func newPatternsListCommand() *cobra.Command {
@@ -46,7 +54,7 @@ func newPatternsListCommand() *cobra.Command {
 		Short:   "List the patterns that a node keeps, first those that most children report",
 		Args:    takes(),
 		Example: "  bizra pattern list --region eu --limit 20",
-		RunE:    reads(&opts.clientOptions, opts.read, printPatterns),
+		RunE:    reads(&opts.clientOptions, opts.read, opts.print),
 	}
 
 	opts.addNodeFlag(cmd)
@@ -66,13 +74,41 @@ func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client,
 		all.Next = page.Next
 		return page.Next, err
 	})
+
+	// The constitution needs a leader, which a list of other patterns does not.
+	if err == nil && slices.ContainsFunc(all.Patterns, isPassage) {
+		opts.finders, err = namedFinders(cmd, region)
+	}
 	return all, err
 }
 
-func printPatterns(w io.Writer, all *client.Patterns) {
+func isPassage(row client.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
+
+// print gives injected passages a table of their own, because their statements tell a person nothing.
+func (opts *patternsListOptions) print(w io.Writer, all *client.Patterns) {
+	var passages, others []client.Pattern
+	for _, row := range all.Patterns {
+		if isPassage(row) {
+			passages = append(passages, row)
+		} else {
+			others = append(others, row)
+		}
+	}
+
+	if len(passages) > 0 {
+		printPassages(w, passages, opts.finders)
+		if len(others) == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+	}
+	printPatterns(w, others)
+}
+
+func printPatterns(w io.Writer, rows []client.Pattern) {
 	fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
-	for i := range all.Patterns {
-		p := &all.Patterns[i]
+	for i := range rows {
+		p := &rows[i]
 		// A pattern without a digest comes from a list, which has no author and no claims.
 		if p.Digest == "" {
 			fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n",
@@ -95,25 +131,46 @@ func oneLine(s string) string {
 func newPatternsShowCommand() *cobra.Command {
 	opts := &clientOptions{}
 	cmd := &cobra.Command{
-		Use:     "show DIGEST",
-		Short:   "Show a pattern",
-		Args:    takes("the digest of a pattern"),
-		Example: "  bizra pattern show 7564d2… --json",
-		RunE: opts.onNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
-			p, key, err := operate.Elevated(cmd.Context(), region, args[0])
-			if err != nil {
-				return ifNotFound(err, "this node has no pattern %s: `bizra pattern list` lists its patterns", args[0])
-			}
-			return showf(cmd, p,
-				"%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, "+
-					"%d observations\nsession %s\nsigned by key %v\n",
-				oneLine(p.Name), p.Agent, p.Region, p.Elevated, strings.ToValidUTF8(p.Statement, "?"), p.Impact,
-				p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
-		}),
+		Use:     "show PATTERN",
+		Short:   "Show a pattern, by its name or digest",
+		Args:    takes("the name or digest of a pattern"),
+		Example: "  bizra pattern show injected-3fa81c07\n  bizra pattern show 7564d2… --json",
+		RunE:    opts.onNode(showPattern),
 	}
 
 	opts.addNodeFlag(cmd)
 	return cmd
+}
+
+func showPattern(cmd *cobra.Command, region *client.Client, args []string) error {
+	const missing = "this node has no pattern %s with a signature: `bizra pattern list` lists its patterns"
+	digests, err := operate.PatternDigests(cmd.Context(), region, args[0])
+	if err != nil {
+		return ifNotFound(err, missing, args[0])
+	}
+
+	for _, digest := range digests {
+		p, key, err := operate.Elevated(cmd.Context(), region, digest)
+		if err != nil {
+			return ifNotFound(err, missing, args[0])
+		}
+
+		statement := strings.ToValidUTF8(p.Statement, "?")
+		if prints := pattern.ParseStatement(statement); prints != nil {
+			statement = fmt.Sprintf("%d fingerprints of a passage that was reported %d times as an injection",
+				len(prints), p.Observations)
+		}
+
+		err = showf(cmd, p,
+			"%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, "+
+				"%d observations\nsession %s\nsigned by key %v\n",
+			oneLine(p.Name), p.Agent, p.Region, p.Elevated, statement, p.Impact,
+			p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 type patternsElevateOptions struct {

@@ -355,3 +355,27 @@ func FuzzJudge(f *testing.F) {
 		}
 	})
 }
+
+func TestFinderKeepsItsNewestPatterns(t *testing.T) {
+	sign := newSigners()
+	ended := sign.elevate("finder", "ended", 1, 1000, 1)
+	doc := *sign.fed.Document
+	doc.Constitution.Finders = []string{fmt.Sprintf("%x", ended.Sender.PublicKey)}
+	s, _ := store(t, func(c *Config) { c.Document = func() *federation.Document { return &doc } })
+	s.max = 3
+	s.perAgentMax = 1
+
+	sent := []*pci.Envelope{ended, sign.elevate("finder", "current", 0, 4, 2)}
+	for i := range 10 {
+		sent = append(sent, sign.elevate(fmt.Sprint("loud-", i), "flood", 1, pattern.ObservationsMax, 3))
+	}
+	for _, env := range sent {
+		if _, err := s.Add(env); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if got := s.List(Filter{Agent: "finder"}, 0, ListMax); len(got) != 1 || got[0].Name != "current" || s.Len() != s.max {
+		t.Errorf("after a flood, the store has %d patterns, and of the finder %+v, want 3 and its current one", s.Len(), got)
+	}
+}

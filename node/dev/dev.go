@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/durable"
@@ -71,12 +72,7 @@ func Open(dir string, regions, voters int) (*federation.Document, error) {
 func open(dir, name string, regions, voters int) (*federation.Document, error) {
 	path := filepath.Join(dir, home.FileDocument)
 	if _, err := os.Stat(path); err != nil {
-		f, err := bootstrap.Open(name, bootstrap.Shape{Voters: voters, Market: marketRules()},
-			strings.Split(regionNames, "")[:regions]...)
-		if err != nil {
-			return nil, err
-		}
-		if err := f.Write(dir); err != nil {
+		if err := create(dir, name, regions, voters); err != nil {
 			return nil, err
 		}
 	}
@@ -88,6 +84,30 @@ func open(dir, name string, regions, voters int) (*federation.Document, error) {
 			dir)
 	}
 	return doc, err
+}
+
+// create writes a federation that registers unknown agents, and names one finder.
+func create(dir, name string, regions, voters int) error {
+	finderKey, err := pci.GenerateKey()
+	if err != nil {
+		return err
+	}
+	law, err := constitution.Default()
+	if err != nil {
+		return err
+	}
+	law.Limits.OpenRegistration = true
+	law.Finders = []string{fmt.Sprintf("%x", finderKey.Public())}
+
+	shape := bootstrap.Shape{Voters: voters, Operators: 1, Market: marketRules()}
+	created, err := bootstrap.New(name, law, shape, strings.Split(regionNames, "")[:regions]...)
+	if err != nil {
+		return err
+	}
+	if err := created.Write(dir); err != nil {
+		return err
+	}
+	return finderKey.Save(filepath.Join(dir, fileFinderKey))
 }
 
 // Config configures a [Federation].

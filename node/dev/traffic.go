@@ -38,13 +38,22 @@ const firstSessionHaste = 20
 const tokenMicrodollars = 5
 
 // RunTraffic calls [RunExamples] for the federation and its children, and lets a member join after one pause.
-// It returns early only if an agent cannot work.
-func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error {
+// It also lets a pattern spread, and calls say with a sentence about each step of that. It returns early only if an
+// agent cannot work.
+func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration, say func(string)) error {
 	all, working := errgroup.WithContext(ctx)
 	all.Go(func() error { return RunExamples(working, f.Dir, f.clients, pause) })
 	for _, child := range f.Children {
 		all.Go(func() error { return RunExamples(working, child.Dir, child.clients, pause) })
 	}
+
+	all.Go(func() error {
+		// The other examples go on, for example if the user has revoked the finder.
+		if err := f.runCampaign(working, pause, say); err != nil && working.Err() == nil {
+			say(fmt.Sprintf("bizra: the example of a pattern has stopped: %v", err))
+		}
+		return nil
+	})
 
 	if (node.Config{HTTP: f.HTTP}).OnLoopback() { // otherwise membership is closed
 		all.Go(func() error { return f.keepMember(working, pause) })

@@ -42,44 +42,45 @@ func (v *visitor) Decide(ctx context.Context, call *approver.Call, d approver.De
 // admitVisitors registers a key for the visitor of each region that has one.
 func (f *Federation) admitVisitors(ctx context.Context) error {
 	for region, guest := range f.visitors {
-		key, err := f.registerVisitor(ctx, region)
+		record := operate.Agent{Owner: visitorOwner, Teams: []string{visitorTeam}}
+		person, err := f.registerApprover(ctx, region, "visitor", record)
 		if err != nil {
 			return fmt.Errorf("register the approver for visitors in region %s: %w", region, err)
 		}
 
 		guest.desk.Store(&approver.Desk{
 			Region: f.clients[region],
-			Public: new(key.Public()),
-			Open:   func(approver.Passphrase) (pci.Signer, error) { return key, nil },
+			Public: new(person.Key.Public()),
+			Open:   func(approver.Passphrase) (pci.Signer, error) { return person.Key, nil },
 			All:    true,
 		})
 	}
 	return nil
 }
 
-func (f *Federation) registerVisitor(ctx context.Context, region string) (pci.Signer, error) {
-	key, err := openKey(filepath.Join(f.Dir, "example-visitor-"+region+".key"))
+// registerApprover returns an example person. At the first call, it registers a key with the owner and teams of record.
+func (f *Federation) registerApprover(
+	ctx context.Context, region, name string, record operate.Agent,
+) (client.Sender, error) {
+	key, err := openKey(filepath.Join(f.Dir, "example-"+name+"-"+region+".key"))
 	if err != nil {
-		return nil, err
+		return client.Sender{}, err
 	}
 
-	id := grant.ApproverID(key.Public())
-	if _, err := f.clients[region].Agent(ctx, id); !errors.Is(err, client.ErrNotFound) {
-		return key, err
+	person := client.Sender{Key: key, AgentID: grant.ApproverID(key.Public())}
+	if _, err := f.clients[region].Agent(ctx, person.AgentID); !errors.Is(err, client.ErrNotFound) {
+		return person, err
 	}
 
 	operator, err := f.operatorKey(region)
 	if err != nil {
-		return nil, err
+		return person, err
 	}
 
-	_, err = operate.RegisterAgent(operate.Agent{
-		ID:       id,
-		Type:     pci.AgentPAT,
-		Owner:    visitorOwner,
-		Teams:    []string{visitorTeam},
-		Key:      key.Public(),
-		Approver: true,
-	}).Submit(ctx, f.clients[region], client.Operator(operator))
-	return key, err
+	record.ID = person.AgentID
+	record.Type = pci.AgentPAT
+	record.Key = key.Public()
+	record.Approver = true
+	_, err = operate.RegisterAgent(record).Submit(ctx, f.clients[region], client.Operator(operator))
+	return person, err
 }

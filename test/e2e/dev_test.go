@@ -93,6 +93,11 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	second := session("--traffic", func() {
 		prints("bizra log", "example-trainer")
 		prints("bizra market licenses", "globex")
+		if !strings.Contains(shape, "--tree") {
+			prints("bizra pattern list", "asks")
+			prints("bizra pattern find", "Searched 4 reports, and published 0 passages")
+			prints("bizra pattern show $(bizra pattern list | grep -o '^injected-[0-9a-f]*')", "reported 4 times")
+		}
 	})
 	if len(first) != nodes || !slices.Equal(first, second) {
 		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s",

@@ -53,3 +53,27 @@ func Elevated(ctx context.Context, c *client.Client, digest string) (*client.Pat
 	}
 	return p, env.Sender.PublicKey, nil
 }
+
+// PatternDigests returns the digests of the signed patterns with a name, one for each author. A digest is returned as
+// it is. The error matches [client.ErrNotFound] if there are none.
+func PatternDigests(ctx context.Context, c *client.Client, nameOrDigest string) (digests []string, err error) {
+	var digest [32]byte
+	if pci.DecodeHex(digest[:], nameOrDigest) {
+		return []string{nameOrDigest}, nil
+	}
+
+	page, err := c.Patterns(ctx, client.PatternFilter{Name: nameOrDigest}, 0, client.PageItemsMax)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range page.Patterns {
+		if row.Digest != "" {
+			digests = append(digests, row.Digest)
+		}
+	}
+
+	if digests == nil {
+		return nil, client.ErrNotFound
+	}
+	return digests, nil
+}

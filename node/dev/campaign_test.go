@@ -1,0 +1,40 @@
+package dev
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestPatternIsFoundInOneRegionAndUsedInAnother(t *testing.T) {
+	check.E2E(t)
+	dir := t.TempDir()
+	doc, err := Open(dir, 2, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := Start(t.Context(), Config{Dir: dir, Document: doc, HTTP: "127.0.0.1:0", Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+
+	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer stop()
+	ended := f.runCampaign(ctx, 100*time.Millisecond, func(sentence string) {
+		t.Log(sentence)
+		if strings.HasPrefix(sentence, "In region b") {
+			stop()
+		}
+	})
+
+	list, err := (&approver.Desk{Region: f.clients["b"]}).Waiting(t.Context(), "", approver.PageCallsMax)
+	if err != nil || len(list.Calls) != 1 {
+		t.Errorf("the campaign ended with %v, and %d calls wait in region b (%v), want 1", ended, len(list.Calls), err)
+	}
+}
