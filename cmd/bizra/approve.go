@@ -430,8 +430,11 @@ func describeTerms(call *approver.Call, row func(label, text string)) {
 	if call.Reason != "" {
 		row("reason", call.Reason)
 	}
+	if call.Origins != "" {
+		row("origin", call.Origins)
+	}
 	if call.Excerpt != "" {
-		row("source", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
+		row("text", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
 	}
 	if call.Warning != "" {
 		row("WARNING", call.Warning)

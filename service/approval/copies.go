@@ -48,7 +48,13 @@ func (m *Manager) KeepCopy(req *Request) error {
 	if len(m.settings.Glob(dirWaiting, "*.json")) >= WaitingMax {
 		m.prune(WaitingMax - 1)
 	}
+
+	req.OriginsSeal = m.sealOrigins(req)
 	return homefile.WriteJSON(path, req, false)
+}
+
+func (m *Manager) sealOrigins(req *Request) string {
+	return m.settings.Keyed("origins", req.Call+req.Origins)
 }
 
 // DropCopy deletes the copy of a request, if there is one.
@@ -120,6 +126,9 @@ func (m *Manager) check(req *Request, id string) error {
 	req.RealProject = settings.RealProject(req.Folder)
 	req.Rule = rule.Name
 	req.Message = rule.Message
+	if req.OriginsSeal != m.sealOrigins(req) {
+		req.Origins = ""
+	}
 	return nil
 }
 

@@ -58,6 +58,10 @@ type Request struct {
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
+	// Origins says where the call's targets come from, or is "". The id does not cover it, so a copy has a seal.
+	Origins     string `json:"origins,omitempty"`
+	OriginsSeal string `json:"origins_seal,omitempty"`
+
 	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
 	RealProject string `json:"real_project,omitempty"`
 

@@ -195,8 +195,11 @@ func (j *RuleDecision) Explanation() string {
 	if j.Verdict == effect.Allow {
 		return j.Message
 	}
+	return strings.TrimSpace(j.Message + " " + j.explainRating())
+}
 
-	sentences := []string{j.Message, j.Rating.Alarm}
+func (j *RuleDecision) explainRating() string {
+	sentences := []string{j.Rating.Alarm}
 	noise := j.Rating.Noise
 	for _, target := range noise[:min(len(noise), targetsShownMax)] {
 		sentences = append(sentences, explainTarget(target, j.Rating.Incomplete))

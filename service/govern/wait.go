@@ -130,6 +130,7 @@ func (g *Governor) wait(att *attempt, remark string) (Decision, error) {
 
 	request := att.request
 	request.Rule = att.ruled.Rule
+	request.Origins = att.ruled.explainRating()
 	request.KeptUntil = time.Now().Add(att.ruled.longestWait())
 	if err := g.Approvals().KeepCopy(request); err != nil {
 		return Decision{}, err

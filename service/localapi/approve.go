@@ -139,6 +139,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) approv
 		Summary: kept.Command(),
 		Input:   approver.Arguments(kept.Input),
 		Context: approver.Arguments(facts),
+		Origins: kept.Origins,
 		Local:   true,
 	}
 	call.Hidden = false

@@ -41,6 +41,7 @@ type Call struct {
 	Context []Argument `json:"-"` // facts from the application
 	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [Report]
 
+	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
 	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
 	Project  string `json:"project,omitempty"`   // for which its rule can be approved always; "" if it cannot
 	Warning  string `json:"warning,omitempty"`   // why nobody must approve it here
