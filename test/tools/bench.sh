@@ -75,6 +75,10 @@ lake) ## Export, verify, size, DuckDB and Spark with a million entries (needs wh
 	"$GO" build -C test/bench -o ../../bin/lake-bench ./lake
 	bin/lake-bench "$@"
 	;;
+injections) ## Recorded prompt injections that are held, and clean runs that are asked (needs PyYAML); FLAGS='FOLDER [SUITE…]' names runs of AgentDojo or AgentDyn
+	build
+	"${PYTHON:-python3}" test/tools/injections.py bin/bizra "$@"
+	;;
 idle) ## The memory of voters that do nothing
 	region --etcd=false --only none "$@"
 	;;

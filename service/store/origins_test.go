@@ -1,0 +1,36 @@
+package store
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOriginsAreForgottenByAgeAndBySize(t *testing.T) {
+	began := time.Now()
+	change(t, openStore(t, t.TempDir()), func(tx *Tx) {
+		use := func(name string, after time.Duration, want string) {
+			t.Helper()
+			tx.Origins(name).Put(0, []byte(name))
+			tx.Origins(name).Used(began.Add(after))
+
+			kept := ""
+			for _, other := range "abcd" {
+				kept += string(tx.Origins(string(other)).Get(0))
+			}
+			if kept != want {
+				t.Errorf("after the use of %s at %v, the store has %q, want %q", name, after, kept, want)
+			}
+		}
+
+		use("a", 0, "a")
+		use("b", time.Second, "ab")
+		use("a", time.Hour, "ab")
+		use("c", OriginsKept+time.Minute, "ac")
+		if got, want := tx.originsBytes(), int64(2*(originRowBytes+1)); got != want {
+			t.Errorf("two conversations count as %d bytes, want %d", got, want)
+		}
+
+		tx.setState(stateOriginsBytes, originsBytesMax)
+		use("d", OriginsKept+2*time.Minute, "cd")
+	})
+}
