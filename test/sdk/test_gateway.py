@@ -309,4 +309,4 @@ def test_graph_of_thoughts_with_a_model(gateway: str, tmp_path: Path) -> None:
     command: list[Any] = [sys.executable, example, "--node", node, "--model", "stand-in", "--numbers", "1", "2", "3", "4"]
     assert subprocess.run(command, env=env, check=True, stdout=subprocess.PIPE, text=True).stdout.endswith(" = 24\n")
     calls = [json.loads(line) for line in bizra("log", "--agent", "thinker", "--json").splitlines()]
-    assert [call["tool"] for call in calls] == ["model"] * 12  # three rounds of thoughts
+    assert [call["tool"] for call in calls] == ["model"] * 8  # one for each thought that is no dead end

@@ -69,6 +69,14 @@ memory) ## Speed and recall of the index of memories; BIZRA_LOCOMO=FILE adds tha
 	"$GO" test -run '^$' -bench '^BenchmarkSearch$' -benchtime 200x ./storage/memory "$@"
 	"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memory "$@"
 	;;
+think) ## How often the Python SDK's `think` converges with a real small model, and how often it is then right (needs what check-inference needs)
+	build
+	. test/tools/inference.sh
+	model 135M 8
+	python3 -m venv "$cache/venv"
+	"$cache/venv/bin/pip" install --quiet --constraint test/sdk/constraints.txt blake3 httpx pynacl
+	PYTHONPATH=sdk/python/src test/sdk/laptop "$cache/venv/bin/python" test/sdk/bench_think.py "$BIZRA_MODELS/135M-q8.gguf"
+	;;
 lake) ## Export, verify, size, DuckDB and Spark with a million entries (needs what check-lake needs, and 5 GB); FLAGS='--entries 20000' for fewer
 	make --no-print-directory build-lake
 	[[ $* == *-engines=false* ]] || . test/tools/lake.sh

@@ -71,6 +71,9 @@ model) ## Check the model of attestation (needs spin and a C compiler); FLAGS=tw
 	;;
 inference) ## Audit answers of a real model: honest providers pass; 4-bit weights, another model and edits are caught (needs llama.cpp or micromamba, and Python)
 	. test/tools/inference.sh
+	model 135M 8
+	model 135M 4
+	model 360M 8
 	"$GO" test -tags inference -vet off -count=1 -timeout 60m -v -run '^TestRealModel$' ./service/pool/receipt "$@"
 	;;
 lake) ## Run the lake's guide in DuckDB and Spark, on S3 and with a REST catalog (needs Python, Java, Maven, and SeaweedFS or micromamba)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Provides a real model for the audits of check.sh, which sources this file. It needs llama.cpp on the PATH, or micromamba or conda to install it into bin/inference.
+# Provides real models for check.sh and bench.sh, which source this file and call `model`. It needs llama.cpp on the PATH, or micromamba or conda to install it into bin/inference.
 # The models come from the model hub, unless the folder $BIZRA_MODELS has 135M-q8.gguf, 135M-q4.gguf and 360M-q8.gguf.
 cache=$PWD/bin/inference
 mkdir -p "${BIZRA_MODELS:=$cache}" "$cache"
@@ -23,6 +23,3 @@ model() { # model SIZE BITS
 	mv "$file.part" "$file"
 	rm "$cache/f16.gguf"
 }
-model 135M 8
-model 135M 4
-model 360M 8

@@ -262,19 +262,21 @@ def test_examples_of_the_readme(tmp_path: Path) -> None:
     subprocess.run(["bizra", "guard"], input=json.dumps(call) + "\n", text=True, check=True)
     commands = block("Verify a record", "sh").replace("python ", sys.executable + " ")
     assert "refund' by " in subprocess.check_output(["sh", "-ec", commands], cwd=tmp_path, text=True)
-    for heading in "Verify a record", "Sign your own proofs":
+    for heading in "Verify a record", "Sign your own proofs", "Think until answers converge":
         subprocess.run([sys.executable, "-c", block(heading, "python")], cwd=tmp_path, check=True)
 
 
 @pytest.mark.parametrize(
-    ("numbers", "answer"), [("3 5 9 10", "(10 / 5) * (3 + 9) = 24"), ("3 3 8 8", "8 / (3 - (8 / 3)) = 24"), ("1 1 1 1", None)]
+    ("numbers", "ending", "code"), [("3 5 9 10", " = 24", 0), ("1 1 1 1", "did not converge after 27 thoughts, ihsan 0.60", 1)]
 )
-def test_graph_of_thoughts(federation: tuple[str, Path], numbers: str, answer: str | None) -> None:
+def test_graph_of_thoughts(federation: tuple[str, Path], numbers: str, ending: str, code: int) -> None:
     command = [sys.executable, SDK / "examples/graph_of_thoughts.py", "--node", federation[0], "--numbers", *numbers.split()]
     ran = subprocess.run(command, env=SOURCE, capture_output=True, text=True)
+    assert (ran.returncode, ran.stderr) == (code, "")
     address, *result = ran.stdout.splitlines()
-    assert (result, ran.stderr) == (([answer], "") if answer else ([], "These numbers cannot make 24.\n"))
+    assert result[-1].endswith(ending)
+
     with urlopen(address.removeprefix("The graph: ")) as page:
         graph = page.read().decode()
-    for row in "Branch “idea-4”", "Rollback to entry", "cannot make 24", *(["Merge of 2 tips"] if numbers == "3 5 9 10" else []):
-        assert row in graph
+    assert "Branch “thought-" in graph
+    assert result[0] in graph
