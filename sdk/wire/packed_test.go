@@ -52,6 +52,7 @@ func unpackable(r *Receipt) map[string]func() {
 		"head":       func() { r.Head = r.Digest },
 		"ruling":     func() { r.Ruling = nil },
 		"trials":     func() { r.Trials = nil },
+		"targets":    func() { r.Targets = nil },
 		"market":     func() { r.Market = nil },
 		"unlicensed": func() { r.Unlicensed = nil },
 		"beyond":     func() { r.Beyond = nil },

@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -21,6 +22,7 @@ import (
 type registry struct {
 	team             string // "" while the region is down
 	agents, policies int
+	selector         string // of its rule; by default, all but the team finance
 }
 
 func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -44,7 +46,8 @@ func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
 func (r *registry) start(t *testing.T, dir string) *Outbox {
 	t.Helper()
 	byTeam := func(d *federation.Document) {
-		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {unless_who: 'team:finance'}}]")
+		selector := cmp.Or(r.selector, "unless_who: 'team:finance'")
+		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {" + selector + "}}]")
 	}
 	agent := settings.Alone{
 		AgentID:  "bot",
@@ -106,4 +109,19 @@ func TestTeamsComeFromTheRegion(t *testing.T) {
 		region.team = "support"
 		wantTeam("after a restart with the region", region.start(t, dir), "support")
 	})
+}
+
+func TestOnlyMembersPayForTheDefaultExemption(t *testing.T) {
+	for team, want := range map[string]int{"support": 1, "web-forms": 3} {
+		synctest.Test(t, func(t *testing.T) {
+			dir := t.TempDir()
+			region := &registry{team: team, selector: "origin: outside, unless_who: 'team:web-forms'"}
+			for range 3 {
+				region.start(t, dir).Learn(t.Context(), "bot")
+			}
+			if region.agents != want {
+				t.Errorf("three processes of an agent in %s asked about it %d times, want %d", team, region.agents, want)
+			}
+		})
+	}
 }
