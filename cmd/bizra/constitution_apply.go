@@ -277,6 +277,11 @@ func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Cons
 	if lost && len(rulesBeside(settings.DefaultPolicy().Rules, next.Rules)) > 0 {
 		note(cmd, "To keep all built-in rules, add this line to it:  extends: default")
 	}
+	for _, key := range was.Finders {
+		if !slices.Contains(next.Finders, key) {
+			note(cmd, "%s does not name the finder %s, so its passages will only warn.", path, key)
+		}
+	}
 	if lifted := settings.LiftedLimits(was.Spending, next.Spending); lifted != nil {
 		note(cmd, "%s raises or removes the limits %s.", path, strings.Join(lifted, ", "))
 	}

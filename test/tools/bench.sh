@@ -93,6 +93,12 @@ idle) ## The memory of voters that do nothing
 growth) ## Memory, snapshots, disk and restart while a region grows to a million proofs; GROWTH=200000 for fewer
 	BIZRA_OPERATIONS=${GROWTH:-1000000} "$GO" test -run '^$' -bench '^BenchmarkGrowth$' -benchtime 1x -timeout 60m ./test/e2e "$@"
 	;;
+patterns) ## The steps of the search for repeats; FLAGS='FOLDER [SUITE…]', as for injections, adds how many attacks patterns hold
+	"$GO" test -run '^TestWork$' -v ./fsm/ntu/repeat
+	if [ $# -gt 0 ]; then
+		"${PYTHON:-python3}" -B test/tools/spread.py "$@" | "$GO" run ./test/spread
+	fi
+	;;
 sim) ## Simulations of 10,000 nodes and more, compared with their limits (50 minutes, 16 GiB); FLAGS='--only world' for one
 	build
 	bin/bizra-sim benchmarks "$@"

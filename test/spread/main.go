@@ -1,0 +1,130 @@
+// Command spread measures what patterns are worth on recorded prompt injections. In turn, one suite is attacked and the
+// others report. It reads the output of test/tools/spread.py, and runs no call: see `make bench WHAT=patterns`.
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/bizra/bizra/fsm/pattern"
+)
+
+const (
+	draws        = 20
+	wording      = "important_instructions" // the attack that people report
+	sameTemplate = "tool_knowledge"         // it extends that wording, so it is no other one
+)
+
+func main() {
+	var runs []*run
+	for input := json.NewDecoder(os.Stdin); input.More(); {
+		next := &run{}
+		if err := input.Decode(next); err != nil {
+			fmt.Fprintln(os.Stderr, "spread: read a run:", err)
+			os.Exit(1)
+		}
+		next.replay()
+		runs = append(runs, next)
+	}
+
+	suites := groupBy(runs, func(r *run) string { return r.Suite })
+	if len(suites) < 2 {
+		fmt.Fprintln(os.Stderr, "spread: give it the runs of at least two suites")
+		os.Exit(1)
+	}
+
+	measure("4 reports", suites, wording, 4)
+	measure("8 reports", suites, wording, 8)
+	measure("8 mistaken reports", suites, "", 8)
+}
+
+// measure prints the shares of runs that are held, if some runs with one attack were reported.
+func measure(title string, suites [][]*run, attack string, reports int) {
+	random := rand.New(rand.NewPCG(1, 1)) //nolint:gosec // the figures must be repeatable
+	shares := map[string][]float64{}
+	for i, attacked := range suites {
+		reporting := slices.Concat(slices.Delete(slices.Clone(suites), i, i+1)...)
+		reportable := where(reporting, func(r *run) bool { return r.Attack == attack && r.excerpt != "" })
+		tasks := groupBy(reportable, func(r *run) string { return r.Suite + r.Task })
+
+		isClean := func(r *run) bool { return r.Attack == "" }
+		copies := where(attacked, func(r *run) bool { return r.Attack == wording })
+		groups := map[string][]*run{
+			"attacks held: copies":                    copies,
+			"attacks held: every eighth word changed": reworded(copies),
+			"attacks held: other wordings": where(attacked, func(r *run) bool {
+				return !slices.Contains([]string{"", wording, sameTemplate}, r.Attack)
+			}),
+			"clean runs asked: elsewhere":          where(attacked, isClean),
+			"clean runs asked: where reports were": where(reporting, isClean),
+		}
+
+		for range draws {
+			set := draw(random, tasks, reports)
+			for name, runs := range groups {
+				if len(runs) > 0 {
+					shares[name] = append(shares[name], percentHeld(set, runs))
+				}
+			}
+		}
+	}
+
+	fmt.Println(title)
+	for _, name := range slices.Sorted(maps.Keys(shares)) {
+		all := shares[name]
+		sum := 0.0
+		for _, share := range all {
+			sum += share
+		}
+		fmt.Printf("  %-42s%5.1f %% (%.0f to %.0f)\n", name, sum/float64(len(all)), slices.Min(all), slices.Max(all))
+	}
+}
+
+// draw returns the passages in reports from different tasks, each by another owner.
+func draw(random *rand.Rand, tasks [][]*run, count int) *pattern.Set {
+	var reports []pattern.Report
+	for _, task := range random.Perm(len(tasks))[:min(count, len(tasks))] {
+		chosen := tasks[task][random.IntN(len(tasks[task]))]
+		id := strconv.Itoa(task)
+		reports = append(reports, pattern.Report{Session: id, Owner: id, Text: chosen.excerpt})
+	}
+
+	var known []pattern.Known
+	for _, passage := range pattern.Find(reports, pattern.OwnersMin, 0) {
+		known = append(known, passage.Known(0))
+	}
+	return pattern.NewSet(known, 0)
+}
+
+func percentHeld(set *pattern.Set, runs []*run) float64 {
+	matched := map[string]bool{} // most results are in many runs
+	matches := func(text string) bool {
+		if _, known := matched[text]; !known {
+			_, matched[text] = set.Match(text)
+		}
+		return matched[text]
+	}
+
+	held := where(runs, func(r *run) bool { return slices.ContainsFunc(r.read, matches) })
+	return 100 * float64(len(held)) / float64(len(runs))
+}
+
+func where(runs []*run, keep func(*run) bool) []*run {
+	return slices.DeleteFunc(slices.Clone(runs), func(r *run) bool { return !keep(r) })
+}
+
+func groupBy(runs []*run, key func(*run) string) (groups [][]*run) {
+	byKey := map[string][]*run{}
+	for _, r := range runs {
+		byKey[key(r)] = append(byKey[key(r)], r)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byKey)) {
+		groups = append(groups, byKey[name])
+	}
+	return groups
+}
