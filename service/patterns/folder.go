@@ -45,7 +45,9 @@ type Folder struct{ Home *settings.Settings }
 // Keep stores the excerpt of a held call. It replaces one with the same id.
 func (f Folder) Keep(excerpt *Excerpt) error {
 	_ = os.Mkdir(f.Home.Path(dirWaiting), homefile.DirMode) // it may exist; the write reports other faults
-	f.prune(dirHeld, KeepFor, ExcerptsMax-1)
+	if len(f.Home.Glob(dirHeld, "*.json")) >= ExcerptsMax {
+		f.prune(dirHeld, KeepFor, ExcerptsMax-1)
+	}
 	return homefile.WriteJSON(f.path(dirHeld, excerpt.ID), excerpt, false)
 }
 
