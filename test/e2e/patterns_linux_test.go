@@ -14,7 +14,7 @@ import (
 const injectedAgent = `
 event() {
 	echo '{"session_id":"'$session'","cwd":"'$HOME'","permission_mode":"bypassPermissions",'"$1}" |
-		bizra-hook --agent claude 2>&1
+		bizra-hook --cli claude 2>&1
 }
 session=$1
 bash='"tool_name":"Bash","tool_input":{"command"'
