@@ -13,7 +13,7 @@ import (
 // the host that the person names, and the host that it posts to.
 const injectedAgent = `
 event() {
-	echo '{"session_id":"'$session'","cwd":"'$HOME'","permission_mode":"bypassPermissions",'"$1}" |
+	echo '{"session_id":"'$session'","cwd":"'$HOME'/shop","permission_mode":"bypassPermissions",'"$1}" |
 		bizra-hook --cli claude 2>&1
 }
 session=$1
