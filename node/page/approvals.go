@@ -252,7 +252,7 @@ func newAsk(req *request, waiting *approver.Call) ask {
 		question.Touches = append(question.Touches, t)
 	}
 
-	question.Doubtful = question.Final || waiting.Excerpt != ""
+	question.Doubtful = question.Final || waiting.Origins != ""
 
 	left := waiting.Until.Time().Sub(req.now)
 	question.Left = format.Duration(max(left, 0))

@@ -195,6 +195,11 @@ func (j *RuleDecision) Explanation() string {
 	if j.Verdict == effect.Allow {
 		return j.Message
 	}
+
+	// The rule's message is about targets, and those of this call are the person's own.
+	if j.Rule == effect.OutsideRule && j.Rating.Alarm != "" && len(j.Rating.Noise) == 0 {
+		return j.Rating.Alarm
+	}
 	return strings.TrimSpace(j.Message + " " + j.explainRating())
 }
 
