@@ -24,7 +24,7 @@ func TestPatternIsFoundInOneRegionAndUsedInAnother(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = f.Close() })
 
-	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, stop := context.WithTimeout(t.Context(), check.Patience)
 	defer stop()
 	ended := f.runCampaign(ctx, 100*time.Millisecond, func(sentence string) {
 		t.Log(sentence)

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
@@ -23,6 +22,7 @@ func must[T any](value T, err error) T {
 }
 
 func TestWhichReportsCount(t *testing.T) {
+	check.E2E(t)
 	ctx := t.Context()
 	node := must(nodetest.Start(ctx))
 	t.Cleanup(func() { _ = node.Stop() })
@@ -40,7 +40,7 @@ func TestWhichReportsCount(t *testing.T) {
 	search := &Finder{Region: region, Sender: register("finder", "security", false)}
 	want := func(after string, reports, passages, published int) {
 		t.Helper()
-		check.Eventually(t, time.Minute, "the index catches up", func() bool {
+		check.Eventually(t, check.Patience, "the index catches up", func() bool {
 			return must(region.Entries(ctx, reportQuery(1), "")).Behind == nil
 		})
 		got := must(search.Round(ctx))
@@ -70,7 +70,7 @@ func TestWhichReportsCount(t *testing.T) {
 	search.repeatAt = search.repeatAt.Add(-repeatInterval)
 	want("an hour", 6, 1, 1)
 
-	check.Eventually(t, time.Minute, "the node lists the passage", func() bool {
+	check.Eventually(t, check.Patience, "the node lists the passage", func() bool {
 		known := must(region.Passages(ctx, []string{fmt.Sprintf("%x", search.Sender.Key.Public())}))
 		return len(known) == 1 && known[0].Asks && known[0].Reports == 5
 	})
