@@ -88,6 +88,7 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 func TestArgumentsOfAnAnswerAreLimited(t *testing.T) {
 	h, _ := oneBackend(t, nil)
 	x := &exchange{
+		learn:   func() error { return nil },
 		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
 		token:   Tokens(h.governor.Dir)[0],
 		session: "s",

@@ -32,7 +32,7 @@ def fetch(source, folder):
     longest = {}
     for _, _, blob, size, path in files:
         about = blobs.get(path.removesuffix("full.jsonl") + "metadata.json")
-        if path.endswith("/full.jsonl"):
+        if path.endswith("/full.jsonl") and size.isdigit():
             session = (about and json.loads(run(*git, "cat-file", "blob", about)).get("session_id")) or blob
             longest[session] = max(longest.get(session, (0, "")), (int(size), blob))
 
