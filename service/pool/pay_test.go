@@ -259,7 +259,7 @@ func TestKillEitherSideAtEachStep(t *testing.T) {
 					t.Fatalf("the request took %d steps, want %d: %s", steps.Load(), c.steps, got)
 				}
 
-				check.Eventually(t, time.Minute, "the provider notices the end of the request", func() bool {
+				check.Eventually(t, check.Patience, "the provider notices the end of the request", func() bool {
 					s.till.mu.Lock()
 					defer s.till.mu.Unlock()
 					return len(s.till.reserved) == 0
