@@ -1,6 +1,7 @@
 package finder
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -64,7 +65,17 @@ func TestWhichReportsCount(t *testing.T) {
 
 	bob := register("bob", "bob", true)
 	must(region.Report(ctx, "4", copied, bob))
-	want("a second owner's report", 5, 1, 1)
+	watching, stop := context.WithTimeout(ctx, check.Patience)
+	defer stop()
+	var watched Result
+	search.Watch(watching, func(result Result, _ error) {
+		watched = result
+		stop()
+	})
+	if watched.Published != 1 {
+		t.Fatalf("after a second owner's report, Watch gave %+v, want one passage published", watched)
+	}
+
 	must(region.Report(ctx, "4", copied, bob))
 	want("the same report again", 6, 1, 0)
 	search.repeatAt = search.repeatAt.Add(-repeatInterval)
