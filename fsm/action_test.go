@@ -106,6 +106,7 @@ func validData() []actionData {
 			},
 			members{"session": "s"},
 		},
+		{"pattern.report", members{"region": "a", "conversation": hash[:16], "text": note("person", "x")["text"]}, nil},
 		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash}, cosigners},
 		{
 			"region.recover",
