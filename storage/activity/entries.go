@@ -47,6 +47,7 @@ func Keys(entry *fsm.Entry) wire.Entry {
 	keys.AgentID = entry.Envelope.Sender.AgentID
 	keys.Gate = wire.GateOf(&wire.Receipt{
 		Code:    entry.Outcome.Code,
+		Reason:  entry.Outcome.Reason,
 		Index:   &entry.Index,
 		Action:  keys.Action,
 		Details: entry.Outcome.Details,

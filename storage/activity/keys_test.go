@@ -1,0 +1,22 @@
+package activity
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+func TestAHeldStepIsListedUnderRules(t *testing.T) {
+	held := &fsm.Entry{Envelope: &pci.Envelope{}}
+	held.Outcome.Code = pci.RejectFateViolation
+	held.Outcome.Reason = outcome.ReasonApprovalNeeded
+	held.Outcome.Fate = &fate.ScoreDecision{}
+
+	if gate := Keys(held).Gate; gate != wire.GateRules {
+		t.Errorf("a held step with scores is listed under the gate %s, want rules", gate)
+	}
+}
