@@ -191,7 +191,8 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 	name := args[0]
 	teams := args[1:]
 	shown := cmp.Or(strings.Join(teams, ", "), "none")
-	return opts.asOperator(cmd, region, operate.SetTeams(name, teams), "the teams of %s are now: %s", name, shown)
+	return opts.asOperator(cmd, region, operate.SetTeams(name, teams),
+		"the teams of %s are now: %s (connected machines follow within a minute)", name, shown)
 }
 
 type agentRevokeOptions struct {

@@ -89,6 +89,9 @@ func (s *shownModels) writeTo(w io.Writer) {
 		if b.Problem != "" {
 			line("down", "%s at %s: %s", b.Name, b.Address, b.Problem)
 		}
+		if b.Payment != "" {
+			line("price", "%s: %s", b.Name, b.Payment)
+		}
 	}
 
 	for _, b := range s.Found {

@@ -90,6 +90,14 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 				"or ask its operator for `bizra federation propose --market-supply`")
 	}
 
+	// The market pays any name, so a typing error would send all earnings to nobody.
+	if own, err := region.Agent(cmd.Context(), gov.Config.Name); err == nil {
+		if paysAnother := opts.payTo != "" && opts.payTo != own.Owner; paysAnother {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: callers will pay %q, but this machine's owner is %q. "+
+				"Check --pay-to, because payments are final.\n", opts.payTo, own.Owner)
+		}
+	}
+
 	offer, err := pool.NewOffer(cmd.Context(), backendsOf(gov), args[0])
 	if err != nil {
 		return err

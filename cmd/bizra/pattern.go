@@ -18,7 +18,8 @@ import (
 func newPatternsCommand() *cobra.Command {
 	return group("pattern", "Report, find and show patterns, such as injected passages",
 		`People report injected text, and a finder publishes fingerprints of the passages that their reports share. In
-all regions, a session that reads such a passage then needs a person's approval to act. This recognizes only copies.
+all regions, a session that reads such a passage then needs a person's approval to act beyond its machine, if the
+constitution names that finder. This recognizes only copies.
 
 A pattern can also be something that an agent has learned in its sessions. The agent puts it into words and signs it,
 so that other regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential ·
@@ -44,7 +45,8 @@ type patternsListOptions struct {
 	name   string
 	limit  int
 
-	finders []string // of the constitution
+	finders []string        // of the constitution
+	own     []pattern.Known // that the reports of this machine share
 }
 
 func newPatternsListCommand() *cobra.Command {
@@ -75,6 +77,11 @@ func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client,
 		return page.Next, err
 	})
 
+	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
+	if home, _ := governorIfSetUp(); home != nil && f == (client.PatternFilter{}) {
+		opts.own = home.Excerpts().Own()
+	}
+
 	// The constitution needs a leader, which a list of other patterns does not.
 	if err == nil && slices.ContainsFunc(all.Patterns, isPassage) {
 		opts.finders, err = namedFinders(cmd, region)
@@ -95,8 +102,16 @@ func (opts *patternsListOptions) print(w io.Writer, all *client.Patterns) {
 		}
 	}
 
-	if len(passages) > 0 {
+	if len(all.Patterns)+len(opts.own) == 0 {
+		fmt.Fprintln(w, "no patterns")
+		return
+	}
+
+	if len(passages)+len(opts.own) > 0 {
 		printPassages(w, passages, opts.finders)
+		for _, passage := range opts.own {
+			fmt.Fprintf(w, "%s\tyour reports\t%d\tasks on this machine\n", oneLine(passage.Name), passage.Reports)
+		}
 		if len(others) == 0 {
 			return
 		}

@@ -60,6 +60,9 @@ func (opts *patternsReportOptions) run(cmd *cobra.Command, gov *govern.Governor,
 
 	return show(cmd, sent, func(w io.Writer) {
 		fmt.Fprintf(w, "reported: entry %d of region %s\n", orZero(sent.Receipt.Index), sent.Receipt.Region)
+		if len(sent.Own) == 0 {
+			fmt.Fprintln(w, "One report alone holds nothing: a passage must be reported from four sessions.")
+		}
 		for _, passage := range sent.Own {
 			fmt.Fprintf(w, "%d of your reports share the passage %s. It causes questions on this machine.\n",
 				passage.Reports, passage.Name)

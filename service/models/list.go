@@ -41,6 +41,8 @@ type Status struct {
 	Health  string   `json:"health"`
 	Problem string   `json:"problem,omitempty"` // why it is down
 	Models  []Listed `json:"models"`
+	// Payment says in words what a peer is paid in credits. The prices of Models are only dollars.
+	Payment string `json:"payment,omitempty"`
 }
 
 // Listed is a model of a [Status].
@@ -133,6 +135,11 @@ func (c *Config) At(address string) string {
 // Check asks a backend for its models. One without a name gets that of its kind.
 func (r *Registry) Check(ctx context.Context, b Backend) Status {
 	status := Status{Tier: b.Tier, Address: b.URL + b.Peer, Health: Unchecked, Models: []Listed{}}
+	if prices := b.CreditsPerMillion; CheckCredits(prices) == nil {
+		status.Payment = fmt.Sprintf("%g/%g credits for a million tokens in/out, to %s; at most %g a day",
+			prices[0], prices[1], b.PayTo, b.CreditsPerDay)
+	}
+
 	s := &survey{}
 	if _, fault := b.check(); fault != "" {
 		return Status{Health: Down, Problem: fault}

@@ -87,6 +87,17 @@ func (f Folder) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	return own, homefile.WriteJSON(f.Home.Path(fileOwn), own, true)
 }
 
+// Own returns the passages that the reports of this machine share, and that still cause questions.
+func (f Folder) Own() []pattern.Known {
+	var own []pattern.Known
+	if found, _ := homefile.ReadIfWhole(f.Home.Path(fileOwn), &own); !found {
+		return nil // a Matcher ignores a damaged file too
+	}
+
+	now := time.Now().UnixMilli()
+	return slices.DeleteFunc(own, func(passage pattern.Known) bool { return passage.UntilMillis <= now })
+}
+
 // IsReported reports whether a person has reported an excerpt.
 func (f Folder) IsReported(excerpt *Excerpt) bool {
 	return !homefile.Missing(f.path(dirReported, excerpt.Conversation+excerpt.Text))

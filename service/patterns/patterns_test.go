@@ -133,6 +133,9 @@ func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
 		look := func() {
 			passage, _ := matcher.Match(folder.Home, numbered(5, 20))
 			asked = append(asked, passage.Asks)
+			if own := folder.Own(); (len(own) > 0) != passage.Asks {
+				t.Errorf("look %d lists %d own passages, want one only while it asks", len(asked), len(own))
+			}
 		}
 		for i, conversation := range []string{"a", "b", "c", "c", "d"} {
 			excerpt := keep(t, folder, "id", conversation, fmt.Sprint(i, " ", numbered(1, 30)))
