@@ -78,6 +78,13 @@ func (c *Call) readsOutside() bool {
 		match.Any(c.Programs, "gh", "glab")
 }
 
+// retells reports whether a result from this machine may repeat outside text. Our log has the targets of held calls.
+// Agent CLIs put a long result into a file, so an attacker could otherwise make a text local by padding it.
+func (c *Call) retells(arguments []string) bool {
+	namesSavedResult := func(argument string) bool { return match.Contains(argument, "/tool-results", "/tool-output") }
+	return c.class() == retelling || match.Any(c.Programs, "bizra") || slices.ContainsFunc(arguments, namesSavedResult)
+}
+
 // isAct reports whether an effect of the call changes or sends something beyond this machine.
 func (c *Call) isAct(finding guard.Finding) bool {
 	if finding.Does == effect.Read {
@@ -168,8 +175,8 @@ func (c *Call) addDestinations(list *targetList) {
 	var written []string
 	if c.Acts() {
 		script, _ := guard.Subject(c.Tool, c.Input)
-		written = addresses(script[:min(len(script), TextBytesMax)], anyHost)
-		slices.Sort(written)
+		written = writtenAddresses(script[:min(len(script), TextBytesMax)])
+		list.cut = len(script) > TextBytesMax
 	}
 
 	// A host that the command does not spell out may be from a script of the project, which no result has shown.
@@ -193,6 +200,23 @@ func (c *Call) addDestinations(list *targetList) {
 			list.addLink(link)
 		}
 	}
+}
+
+// writtenAddresses returns the sorted addresses in a command. It also reads each word as a program would, because
+// quotes, escapes and numbers such as 0xcb007107 spell a host too.
+func writtenAddresses(script string) []string {
+	written := addresses(script, anyHost)
+
+	unquoted := strings.NewReplacer(`"`, "", "'", "", `\`, "").Replace(script)
+	endsWord := func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune("=,;&|<>()", r) }
+	for word := range strings.FieldsFuncSeq(unquoted, endsWord) {
+		if host := publicHost(word[:min(len(word), shortBytesMax)]); host != "" {
+			written = append(written, host)
+		}
+	}
+
+	slices.Sort(written)
+	return written
 }
 
 // publicHost returns the host of an address, or "" if no stranger could own it.

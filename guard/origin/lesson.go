@@ -96,6 +96,13 @@ func OfResult(key Key, call *Call, output []byte) *Lesson {
 			echoed[address] = true
 		}
 	}
+	for _, destination := range call.Destinations {
+		echoed[publicHost(destination)] = true
+	}
+
+	if call.class() == command || call.class() == builtIn {
+		lesson.addAddresses(copied, arguments, nil)
+	}
 
 	switch {
 	case lesson.Outside && complete:
@@ -106,7 +113,7 @@ func OfResult(key Key, call *Call, output []byte) *Lesson {
 	case lesson.Outside:
 		lesson.addAddresses(Prose, all, echoed)
 		lesson.addWords(Prose, all)
-	case complete && call.class() != retelling:
+	case complete && !call.retells(arguments):
 		lesson.addAddresses(Local, all, echoed)
 	}
 	return lesson
@@ -118,7 +125,7 @@ func (l *Lesson) IsEmpty() bool { return l.size == 0 && !l.Outside && !l.isPromp
 func (l *Lesson) addAddresses(origin Origin, texts []string, except map[string]bool) {
 	// Source code is full of names with dots.
 	hosts := anyHost
-	if origin == Local {
+	if origin == Local || origin == copied {
 		hosts = evidentHost
 	}
 

@@ -93,7 +93,8 @@ func (m *Memory) head() (stored head) {
 func (m *Memory) find(hash Hash) entry {
 	for rest := m.part(hash.bucket()); len(rest) >= entryBytes; rest = rest[entryBytes:] {
 		if Hash(binary.LittleEndian.Uint64(rest)) == hash {
-			return entry{origins: Origin(rest[originsAt]), source: binary.LittleEndian.Uint16(rest[sourceAt:])}
+			origins := Origin(rest[originsAt]) &^ copied
+			return entry{origins: origins, source: binary.LittleEndian.Uint16(rest[sourceAt:])}
 		}
 	}
 	return entry{}
@@ -150,6 +151,11 @@ func merge(bucket []byte, seen map[Hash]Origin, source uint16) []byte {
 		origins, isSeen := missing[hash]
 		if !isSeen {
 			continue
+		}
+
+		// A stranger's address does not become local because the agent writes it down and reads it again.
+		if Origin(stored[originsAt])&(Prose|copied) == Prose|copied {
+			origins &^= Local
 		}
 
 		if fresh := origins &^ Origin(stored[originsAt]); fresh&Prose != 0 {

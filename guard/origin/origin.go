@@ -23,6 +23,9 @@ const (
 	Field                     // a short JSON key or value in an outside result
 	Prose                     // the rest of an outside result
 
+	// copied is no origin. It marks an address that the agent has put into a local call, and so perhaps into a file.
+	copied
+
 	Nowhere Origin = 0
 )
 

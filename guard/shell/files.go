@@ -231,6 +231,7 @@ func (s *Shell) written(name, text string, emptied bool) {
 	switch {
 	case isSocket(name):
 		s.TouchHost(socketHost(name))
+		s.SendsTo(socketHost(name))
 		s.Sent(text, name)
 		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
 			s.Report(effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Remote, Whole: true}, name)
