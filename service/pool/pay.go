@@ -304,8 +304,9 @@ func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 		return open.Envelope, nil
 	}
 
-	// These refusals pass with time, and a copy of the envelope may still be on its way.
-	passes := decision.Code == pci.RejectRateLimited || decision.Code == pci.RejectTimestampFuture
+	// These refusals pass with time, and a copy of the envelope may be on its way, or in the ledger.
+	passes := decision.Code == pci.RejectRateLimited || decision.Code == pci.RejectTimestampFuture ||
+		decision.Code == pci.RejectInternalError
 	if passes && decision.Index == nil {
 		return nil, decision.Err()
 	}

@@ -293,6 +293,29 @@ func TestAPaymentThatExpiredOnDiskIsReplaced(t *testing.T) {
 	s.wantPaid(1)
 }
 
+// refusingBank passes a payment on, but reports a refusal without an entry, as a retry at another node can.
+type refusingBank struct {
+	bank
+	code pci.Code
+}
+
+func (b refusingBank) Submit(ctx context.Context, envelope []byte) (*client.Receipt, error) {
+	_, err := b.bank.Submit(ctx, envelope)
+	return &client.Receipt{Code: b.code}, err
+}
+
+func TestAPassingRefusalLosesNoPayment(t *testing.T) {
+	for _, code := range []pci.Code{pci.RejectInternalError, pci.RejectRateLimited, pci.RejectTimestampFuture} {
+		s := sell(t, answers(200, paidAnswer))
+		s.wallet.connect = func() Bank { return refusingBank{bank{s.region, s, alive}, code} }
+		s.ask()
+
+		s.startWallet(alive)
+		s.wantAnswer("cost_micro")
+		s.wantPaid(1)
+	}
+}
+
 func TestConcurrentRequestsAgreeOnTheirCost(t *testing.T) {
 	const callers, each = 6, 4
 	s := sell(t, answers(200, paidAnswer))
