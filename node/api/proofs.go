@@ -188,14 +188,17 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := v.mayShow(r, e.Index); err != nil {
+		shows, err := v.textFilter(r, e)
+		if err != nil {
 			return nil, err
 		}
 
 		records, _, err := s.backend.Texts(e.Index, e.Index, textsBytesMax)
-		texts := make([]detached.Text, len(records))
+		texts := make([]detached.Text, 0, len(records))
 		for i := range records {
-			texts[i] = records[i].Text
+			if shows(&records[i].Text) {
+				texts = append(texts, records[i].Text)
+			}
 		}
 
 		body := append(detached.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -106,4 +107,22 @@ func (who viewer) refusal(rule string) error {
 		return failf(http.StatusForbidden, "%s", f.Detail)
 	}
 	return f
+}
+
+// textFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
+// receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
+func (v view) textFilter(r *http.Request, proof *fsm.Entry) (shows func(*detached.Text) bool, _ error) {
+	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	if who.reader {
+		return func(*detached.Text) bool { return true }, nil
+	}
+	if err := v.mayShow(r, proof.Index); err != nil {
+		return nil, err
+	}
+
+	receipt, found := detached.ParseDigest(proof.Envelope.Payload.Data.At("meta").At("receipt"))
+	if !found {
+		return nil, who.refusal("Only readers may see texts other than a provider's receipt, and this proof has none.")
+	}
+	return func(text *detached.Text) bool { return text.Sum() == receipt.SHA256 }, nil
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
@@ -324,6 +325,42 @@ func TestAKeyTokenFromAWrongClockSaysSo(t *testing.T) {
 		w := visitor{token: token}.ask(s, http.MethodGet, "/v1/proofs/"+ids[1]+"/bundle", "")
 		if w.Code != http.StatusUnauthorized || !strings.Contains(w.Body.String(), "Check both clocks") {
 			t.Errorf("a token that ends in %v got %d %s, want 401 and advice about clocks", left, w.Code, w.Body)
+		}
+	}
+}
+
+func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
+	r := testregion.New(t, fed, "a")
+	alice, bob := fed.Agent("alice", r.Now), fed.Agent("bob", r.Now)
+	operator := fed.Operator("a", r.Now)
+	r.Accept(operator.Register("a", alice))
+	r.Accept(operator.Register("a", bob))
+
+	// The fake has the text "why" beside each proof.
+	proofWith := func(session, member, text string) string {
+		digest, _ := (&detached.Text{Text: text}).Digest()
+		opened := r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session}, ""))
+		step := fsmtest.Transition(session, "active", "meta", map[string]any{member: digest.Fields()})
+		return hexOf(r.Accept(alice.Sign("session.transition", step, opened.Head)).Digest)
+	}
+	receipt, beside, record := proofWith("a", "receipt", "why"), proofWith("b", "receipt", "x"), proofWith("c", "note", "why")
+
+	cfg, _ := withRoles()
+	s, _ := newServer(t, &fake{region: r}, cfg)
+	for name, c := range map[string]struct {
+		asker visitor
+		proof string
+		want  bool
+	}{
+		"its receipt":               {visitor{peer: alice.Key}, receipt, true},
+		"a text beside its receipt": {visitor{peer: alice.Key}, beside, false},
+		"its record":                {visitor{peer: alice.Key}, record, false},
+		"another's receipt":         {visitor{peer: bob.Key}, receipt, false},
+		"a record, as a reader":     {visitor{token: readerToken}, record, true},
+	} {
+		w := c.asker.ask(s, http.MethodGet, "/v1/proofs/"+c.proof+"/texts", "")
+		if got := strings.Contains(w.Body.String(), `"why"`); got != c.want {
+			t.Errorf("asking for %s gives %d %s, want the text: %t", name, w.Code, w.Body, c.want)
 		}
 	}
 }
