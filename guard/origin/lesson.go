@@ -96,12 +96,14 @@ func OfResult(key Key, call *Call, output []byte) *Lesson {
 			echoed[address] = true
 		}
 	}
-	for _, destination := range call.Destinations {
-		echoed[publicHost(destination)] = true
-	}
 
 	if call.class() == command || call.class() == builtIn {
 		lesson.addAddresses(copied, arguments, nil)
+
+		// A denial names the destination, even if the command has put it together.
+		for _, destination := range call.Destinations {
+			echoed[publicHost(destination)] = true
+		}
 	}
 
 	switch {
