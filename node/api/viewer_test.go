@@ -340,7 +340,8 @@ func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
 	proofWith := func(session, member, text string) string {
 		digest, _ := (&detached.Text{Text: text}).Digest()
 		opened := r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session}, ""))
-		step := fsmtest.Transition(session, "active", "meta", map[string]any{member: digest.Fields()})
+		meta := map[string]any{member: digest.Fields(), "description": "takes the next step of the work"}
+		step := fsmtest.Transition(session, "active", "meta", meta)
 		return hexOf(r.Accept(alice.Sign("session.transition", step, opened.Head)).Digest)
 	}
 	receipt, beside, record := proofWith("a", "receipt", "why"), proofWith("b", "receipt", "x"), proofWith("c", "note", "why")
