@@ -133,19 +133,19 @@ func (c *Config) At(address string) string {
 }
 
 // Check asks a backend for its models. One without a name gets that of its kind.
-func (r *Registry) Check(ctx context.Context, b Backend) Status {
-	status := Status{Tier: b.Tier, Address: b.URL + b.Peer, Health: Unchecked, Models: []Listed{}}
-	if prices := b.CreditsPerMillion; CheckCredits(prices) == nil {
+func (r *Registry) Check(ctx context.Context, backend Backend) Status {
+	status := Status{Tier: backend.Tier, Address: backend.URL + backend.Peer, Health: Unchecked, Models: []Listed{}}
+	if prices := backend.CreditsPerMillion; CheckCredits(prices) == nil {
 		status.Payment = fmt.Sprintf("%g/%g credits for a million tokens in/out, to %s; at most %g a day",
-			prices[0], prices[1], b.PayTo, b.CreditsPerDay)
+			prices[0], prices[1], backend.PayTo, backend.CreditsPerDay)
 	}
 
 	s := &survey{}
-	if _, fault := b.check(); fault != "" {
+	if _, fault := backend.check(); fault != "" {
 		return Status{Health: Down, Problem: fault}
 	}
-	if b.Key != Passthrough && (b.Peer == "" || r.opts.Peer != nil) {
-		s = r.ask(ctx, b)
+	if backend.Key != Passthrough && (backend.Peer == "" || r.opts.Peer != nil) {
+		s = r.ask(ctx, backend)
 		status.Health = Up
 		if s.err != nil {
 			status.Health = Down
@@ -154,13 +154,13 @@ func (r *Registry) Check(ctx context.Context, b Backend) Status {
 	}
 
 	status.Kind = s.kind
-	status.Name = cmp.Or(b.Name, strings.ToLower(strings.TrimSuffix(s.kind, ".cpp")), b.Tier)
-	if b.Tier == Pool {
+	status.Name = cmp.Or(backend.Name, strings.ToLower(strings.TrimSuffix(s.kind, ".cpp")), backend.Tier)
+	if backend.Tier == Pool {
 		s = &survey{}
 	}
 
-	for _, name := range names(b, s) {
-		if t, ok := r.target(b, s, strings.TrimSuffix(name, "*")); ok {
+	for _, name := range names(backend, s) {
+		if t, ok := r.target(backend, s, strings.TrimSuffix(name, "*")); ok {
 			t.Model = name
 			status.Models = append(status.Models, t.Listed())
 		}
