@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // injectedAgent sends the events of an agent that reads an issue and then posts a file. Its arguments are a session,
@@ -113,7 +115,7 @@ func TestReportsCauseAQuestionInAnotherRegion(t *testing.T) {
 
 	delay := time.Since(reported).Round(time.Second)
 	t.Logf("the question came %v after the last report", delay)
-	if delay > 2*time.Minute {
+	if check.TooSlow(delay, 2*time.Minute) {
 		t.Errorf("the question took %v, want at most two minutes", delay)
 	}
 
