@@ -64,7 +64,7 @@ func TestTargetsAreTracedInEveryAPI(t *testing.T) {
 				t.Errorf("%s, %s: got %s, want it held with its source: %v", api, test.name, got, test.held)
 			}
 		}
-		h.expectNotStored("To repair the build", "Fix issue")
+		h.expectNotStored("Fix issue") // a held call keeps an excerpt of the result, but nothing of a prompt
 	}
 }
 
