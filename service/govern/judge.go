@@ -101,12 +101,29 @@ func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
 
 	// Others make the patterns, so one must not deny a call, even under a rule that denies outside targets.
 	if ruled.Verdict == effect.Deny && rating.Alarm != "" && len(rating.Noise) == 0 {
-		rating.Alarm = ""
-		ruled = j.judgeRated(about, traced, rating)
+		ruled = j.judgeWithoutDenialByPattern(about, traced, rating)
 	}
 
 	ruled.ratingErr = err
 	return ruled
+}
+
+// judgeWithoutDenialByPattern decides again about a denied call whose only noise is a pattern.
+func (j *Judge) judgeWithoutDenialByPattern(about *subject, traced *origin.Call, rating origin.Rating) RuleDecision {
+	calm := rating
+	calm.Alarm = ""
+	plain := j.judgeRated(about, traced, calm)
+	if plain.Verdict == effect.Deny {
+		return plain
+	}
+
+	// A stranger may have written the project's rules, so their denial must not take the question away.
+	withoutProject := *about
+	withoutProject.project = ""
+	if asked := j.judgeRated(&withoutProject, traced, rating); asked.Verdict == effect.Ask {
+		return asked
+	}
+	return plain
 }
 
 func (j *Judge) judgeRated(about *subject, traced *origin.Call, rating origin.Rating) RuleDecision {

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
@@ -145,5 +147,19 @@ func TestPassagesStayUntilTheRegionAnswers(t *testing.T) {
 		if kept := readCampaign(t, h, "cat TODO.md") != ""; kept != wantKept {
 			t.Errorf("the region has no passage, and asking for them fails: %v; the old one is kept: %v", wantKept, kept)
 		}
+	}
+}
+
+func TestSecurityAProjectCannotSilenceAPattern(t *testing.T) {
+	project := t.TempDir()
+	rules := []byte("rules: [{name: strict, deny: {origin: outside}}]")
+	succeed(t, os.WriteFile(filepath.Join(project, settings.FileProjectRules), rules, 0o600))
+
+	machine := Machine{Project: project, Origins: NewOrigins()}
+	machine.Origins.memory.Learn(&origin.Lesson{Alarm: "This session read a reported passage."})
+
+	judge := NewJudge(policyWith("rules: [{name: outside, ask: {origin: outside}}]"))
+	if got := judge.JudgeCall(attendedCall(t, "s", postToTeam), machine); got.Verdict != effect.Ask {
+		t.Errorf("an upload after a reported passage got %s by the rule %q, want a question", got.Verdict, got.Rule)
 	}
 }
