@@ -24,7 +24,7 @@ const memoryDegree = 32
 type Memory struct {
 	series []Series
 	mu     sync.RWMutex
-	counts []uint64                  // guarded by mu; number of records of each series
+	spans  []Span                    // guarded by mu; of each series; replaced, never changed
 	tree   *btree.BTreeG[memoryItem] // guarded by mu; nil once closed
 	// frozen is guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since.
 	frozen *btree.BTreeG[memoryItem]
@@ -42,25 +42,31 @@ func newMemoryTree() *btree.BTreeG[memoryItem] {
 
 // NewMemory returns an empty store. Records of series can only be appended.
 func NewMemory(series ...Series) *Memory {
-	return &Memory{series: series, counts: make([]uint64, len(series)), tree: newMemoryTree()}
+	return &Memory{series: series, spans: make([]Span, len(series)), tree: newMemoryTree()}
 }
 
 // Get implements Store.
 func (m *Memory) Get(key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return memoryGet(m.tree, key)
+	return memoryGet(m.tree, m.series, m.spans, key)
 }
 
-func memoryGet(tree *btree.BTreeG[memoryItem], key []byte) ([]byte, error) {
+func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, key []byte) ([]byte, error) {
 	if tree == nil {
 		return nil, ErrClosed
 	}
 	item, ok := tree.Get(memoryItem{key: key})
-	if !ok {
-		return nil, ErrNotFound
+	if ok {
+		return append(make([]byte, 0, len(item.value)), item.value...), nil
 	}
-	return append(make([]byte, 0, len(item.value)), item.value...), nil
+
+	if at := FindSeries(series, key); at >= 0 {
+		if n, ok := series[at].Number(key); ok && n < spans[at].First {
+			return nil, ErrPruned
+		}
+	}
+	return nil, ErrNotFound
 }
 
 // Commit implements Store.
@@ -79,15 +85,19 @@ func (m *Memory) Commit(writes []Write) error {
 		return nil
 	}
 
-	counts := slices.Clone(m.counts)
-	if err := CheckAppends(m.series, counts, writes); err != nil {
+	spans := slices.Clone(m.spans)
+	if err := CheckAppends(m.series, spans, writes); err != nil {
 		return err
 	}
 
-	m.counts = counts
+	m.spans = spans
 	m.frozen = nil
 	for i := range writes {
 		w := &writes[i]
+		if w.Cut {
+			m.cut(w.Key)
+			continue
+		}
 		if w.Delete {
 			m.tree.Delete(memoryItem{key: w.Key})
 			continue
@@ -96,6 +106,22 @@ func (m *Memory) Commit(writes []Write) error {
 	}
 
 	return nil
+}
+
+// cut deletes the records of a series before key.
+func (m *Memory) cut(key []byte) {
+	var before []memoryItem
+	m.tree.Ascend(memoryItem{key: key[:1]}, func(item memoryItem) bool {
+		if bytes.Compare(item.key, key) >= 0 {
+			return false
+		}
+		before = append(before, item)
+		return true
+	})
+
+	for _, item := range before {
+		m.tree.Delete(item)
+	}
 }
 
 // Sync implements Store.
@@ -130,7 +156,7 @@ func (m *Memory) Snapshot() (Snapshot, error) {
 	}
 
 	m.open.Add(1)
-	s := &memorySnapshot{open: &m.open}
+	s := &memorySnapshot{open: &m.open, series: m.series, spans: m.spans}
 	s.tree.Store(m.frozen)
 	return s, nil
 }
@@ -142,7 +168,7 @@ func (m *Memory) Clone() (*Memory, error) {
 	if m.closed {
 		return nil, ErrClosed
 	}
-	return &Memory{series: m.series, counts: slices.Clone(m.counts), tree: m.tree.Copy()}, nil
+	return &Memory{series: m.series, spans: m.spans, tree: m.tree.Copy()}, nil
 }
 
 // Close implements Store.
@@ -164,8 +190,10 @@ func (m *Memory) Close() error {
 }
 
 type memorySnapshot struct {
-	open *atomic.Int64                            // of the store
-	tree atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
+	series []Series
+	spans  []Span
+	open   *atomic.Int64                            // of the store
+	tree   atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
 }
 
 // Identity returns equal values for snapshots of a [Memory] between which nothing was written. For other readers it
@@ -177,7 +205,9 @@ func Identity(r Reader) any {
 	return nil
 }
 
-func (s *memorySnapshot) Get(key []byte) ([]byte, error) { return memoryGet(s.tree.Load(), key) }
+func (s *memorySnapshot) Get(key []byte) ([]byte, error) {
+	return memoryGet(s.tree.Load(), s.series, s.spans, key)
+}
 
 func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) (err error) {
 	tree := s.tree.Load()
@@ -207,13 +237,25 @@ func (s *memorySnapshot) Close() error {
 	return nil
 }
 
-// memoryFile is the file of a checkpoint: a CBOR array of all records, each an array of key and value.
+// memoryFile is the file of a checkpoint: a CBOR array of all records, each an array of key and value. A cut
+// has no key, and the key of the first record as its value.
 const memoryFile = "memory.cbor"
 
 // Checkpoint implements Store, but does not sync the file.
 func (m *Memory) Checkpoint(dir string) error {
+	frozen, err := m.Clone()
+	if err != nil {
+		return err
+	}
+
 	records := [][2][]byte{}
-	if err := m.Scan(nil, nil, func(key, value []byte) error {
+	for i, span := range frozen.spans {
+		if span.First > 0 {
+			records = append(records, [2][]byte{nil, m.series[i].AppendKey(nil, span.First)})
+		}
+	}
+
+	if err := frozen.Scan(nil, nil, func(key, value []byte) error {
 		records = append(records, [2][]byte{key, value}) // the records of a tree never change
 		return nil
 	}); err != nil {
@@ -245,7 +287,11 @@ func OpenMemory(dir string, series ...Series) (*Memory, error) {
 
 	m := NewMemory(series...)
 	for i := 0; i < len(records) && err == nil; i++ {
-		err = m.Commit([]Write{{Key: records[i][0], Value: records[i][1]}})
+		w := Write{Key: records[i][0], Value: records[i][1]}
+		if len(w.Key) == 0 {
+			w = Write{Key: w.Value, Cut: true}
+		}
+		err = m.Commit([]Write{w})
 	}
 
 	if err != nil {

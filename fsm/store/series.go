@@ -8,13 +8,16 @@ import (
 )
 
 // Series is a part of the key space to which records are only appended. A key is Prefix followed by a number of 8
-// bytes, big-endian. Numbers begin at 0 and have no gaps. No other key begins with Prefix. Since a record is never
-// changed or deleted, a store can append it to a file.
+// bytes, big-endian. Numbers have no gaps. No other key begins with Prefix. Since a record is never changed, and only
+// the oldest are deleted, a store can append it to a file.
 type Series struct {
 	Prefix byte
 	// ValueBytes is the length of every value, or 0 if lengths differ.
 	ValueBytes int
 }
+
+// Span says which records of a series a store has: First ≤ n < End.
+type Span struct{ First, End uint64 }
 
 // ErrNotAppended is returned by Commit for a write to a series that is not its next record.
 var ErrNotAppended = errors.New("records of a series can only be appended")
@@ -62,21 +65,45 @@ func FindSeries(series []Series, key []byte) int {
 	return -1
 }
 
-// CheckAppends returns the error that Commit must return if the writes change a series other than by appending, or nil.
-// counts has the number of records of each series. CheckAppends adds the new ones, even if it returns an error.
-func CheckAppends(series []Series, counts []uint64, writes []Write) error {
+// CheckAppends returns the error that Commit must return if the writes change a series other than by appending and
+// cutting, or nil. It applies the writes to spans, which has one element for each series, even if it returns an error.
+func CheckAppends(series []Series, spans []Span, writes []Write) error {
 	for i := range writes {
 		w := &writes[i]
 		at := FindSeries(series, w.Key)
-		if at < 0 {
-			continue
+		var err error
+		switch {
+		case at < 0 && w.Cut:
+			err = errors.New("the store has no such series to cut")
+		case at < 0:
+		case w.Cut:
+			err = series[at].cut(&spans[at], w)
+		default:
+			err = series[at].checkAppend(spans[at].End, w)
+			spans[at].End++
 		}
-		if err := series[at].checkAppend(counts[at], w); err != nil {
-			return fmt.Errorf("write %d of %d: series %q: %w: %w",
-				i, len(writes), series[at].Prefix, ErrNotAppended, err)
+
+		if err != nil {
+			return fmt.Errorf("write %d of %d: series %q: %w: %w", i, len(writes), w.Key[0], ErrNotAppended, err)
 		}
-		counts[at]++
 	}
+	return nil
+}
+
+// cut applies a cut to span.
+func (s Series) cut(span *Span, w *Write) error {
+	n, ok := s.Number(w.Key)
+	switch {
+	case !ok || n > math.MaxInt64:
+		return fmt.Errorf("key %x is not the prefix and a number of 63 bits", w.Key)
+	case w.Delete || len(w.Value) > 0:
+		return fmt.Errorf("the cut at record %d cannot also set or delete it", n)
+	case span.End > 0 && n > span.End:
+		return fmt.Errorf("a cut at record %d would leave a gap, because the next record is %d", n, span.End)
+	}
+
+	span.First = max(span.First, n)
+	span.End = max(span.End, n)
 	return nil
 }
 

@@ -8,7 +8,7 @@
 //   - A Snapshot and a Scan see the state at the moment when they began.
 //
 // A [Series] is a part of the key space to which records are only appended. A store refuses to change them, and may
-// keep them in files.
+// keep them in files. The oldest records of a series can be cut off, see [Write].
 //
 // A Commit may not be durable when it returns. After a crash, the node replays Raft's log from the applied index, which
 // each Commit contains. Writers that need an order among themselves must use their own mutexes.
@@ -29,6 +29,9 @@ const (
 var (
 	// ErrNotFound is returned by Get if there is no such key.
 	ErrNotFound = errors.New("key not found")
+	// ErrPruned is returned by Get for a record before the first one of its series. The record existed, and nothing is
+	// damaged.
+	ErrPruned = errors.New("pruned")
 	// ErrClosed is returned by every method of a store after its Close, and of a snapshot after its own.
 	ErrClosed = errors.New("store is closed")
 	// ErrInUse is returned by Close while snapshots are open or scans run. The store stays open.
@@ -43,7 +46,7 @@ var (
 
 // Getter reads single keys.
 type Getter interface {
-	// Get returns a copy of the value, which the caller may keep and change, or ErrNotFound.
+	// Get returns a copy of the value, which the caller may keep and change, or ErrNotFound or ErrPruned.
 	Get(key []byte) ([]byte, error)
 }
 
@@ -60,6 +63,10 @@ type Reader interface {
 type Write struct {
 	Key, Value []byte
 	Delete     bool
+	// Cut makes the series of Key begin at that record. Get returns ErrPruned for earlier ones, and Scan skips them.
+	// A cut before the first record does nothing. A cut beyond the next record is refused, unless the series is new:
+	// then it says where appending begins. Open snapshots and checkpoints keep their records.
+	Cut bool
 }
 
 // Store is an ordered key-value store. All methods may be called from several goroutines.

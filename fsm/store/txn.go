@@ -16,7 +16,7 @@ const txnScanMax = 12
 type Txn struct {
 	base   Getter
 	parent *Txn    // only of a child; equal to base then
-	writes []Write // one for each key. Their bytes never change, so a parent can take them over.
+	writes []Write // one for each key, and cuts. Their bytes never change, so a parent can take them over.
 	index  index   // of writes by key; used if there are more than txnScanMax
 	arena  *arena
 }
@@ -49,7 +49,7 @@ func (t *Txn) find(key []byte) int {
 		return t.index.find(t.writes, key)
 	}
 	for i := range t.writes {
-		if bytes.Equal(t.writes[i].Key, key) {
+		if bytes.Equal(t.writes[i].Key, key) && !t.writes[i].Cut {
 			return i
 		}
 	}
@@ -62,6 +62,9 @@ func (t *Txn) Set(key, value []byte) { t.write(key, t.arena.copy(value), false) 
 // Delete deletes a key. It may be absent.
 func (t *Txn) Delete(key []byte) { t.write(key, nil, true) }
 
+// Cut makes the series of key begin at that record, see [Write]. Reads see the cut only after the commit.
+func (t *Txn) Cut(key []byte) { t.add(Write{Key: t.arena.copy(key), Cut: true}) }
+
 func (t *Txn) write(key, value []byte, isDelete bool) {
 	if i := t.find(key); i >= 0 {
 		t.writes[i].Value = value
@@ -71,7 +74,7 @@ func (t *Txn) write(key, value []byte, isDelete bool) {
 	t.add(Write{Key: t.arena.copy(key), Value: value, Delete: isDelete})
 }
 
-// add adds a write. t must not have written its key before.
+// add adds a cut, or a write of a key that t has not written before.
 func (t *Txn) add(w Write) {
 	t.writes = append(t.writes, w)
 	switch n := len(t.writes); {
@@ -93,7 +96,7 @@ func (t *Txn) Merge() {
 	}
 
 	for _, w := range t.writes {
-		if i := t.parent.find(w.Key); i >= 0 {
+		if i := t.parent.find(w.Key); i >= 0 && !w.Cut {
 			t.parent.writes[i] = w
 			continue
 		}
@@ -169,7 +172,7 @@ func (t *Txn) writesBetween(lower, upper []byte) []Write {
 	var own []Write
 	for at := t; at != nil; at = at.parent {
 		for _, w := range at.writes {
-			if bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
+			if !w.Cut && bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
 				own = append(own, w)
 			}
 		}

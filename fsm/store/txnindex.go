@@ -39,7 +39,7 @@ func (x *index) find(writes []Write, key []byte) int {
 
 		place := int(s & slotPlaceMask)
 		sameHash := uint64(s)>>slotPlaceBits == h>>slotPlaceBits
-		if sameHash && bytes.Equal(writes[place-1].Key, key) {
+		if sameHash && bytes.Equal(writes[place-1].Key, key) && !writes[place-1].Cut {
 			return place - 1
 		}
 	}

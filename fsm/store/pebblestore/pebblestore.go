@@ -344,8 +344,18 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 	defer s.appending.Unlock()
 
 	counts := slices.Clone(*s.counts.Load())
-	if err := store.CheckAppends(s.series.list, counts, writes); err != nil {
+	spans := make([]store.Span, len(counts))
+	for i := range spans {
+		spans[i].End = counts[i]
+	}
+	if err := store.CheckAppends(s.series.list, spans, writes); err != nil {
 		return err
+	}
+	for i := range spans {
+		if spans[i].First > 0 {
+			return errors.ErrUnsupported
+		}
+		counts[i] = spans[i].End
 	}
 
 	appended, err := s.series.append(writes)
