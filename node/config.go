@@ -31,6 +31,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -72,6 +73,11 @@ type Config struct {
 	OpenMembership pci.Signer
 	// Invitation is the line with which a member joins again after its lease has ended. It may be nil.
 	Invitation *invitation.Line
+
+	// Keep says when old entries are deleted, with their certificates, texts and calls. It covers mirrors too.
+	Keep retention.Keep
+	// Archive is the folder of the region's backup, or [retention.NoArchive]. A voter that prunes needs one of them.
+	Archive string
 
 	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
 	// unless API.Activity is an open index. The node then adds its ledger to that one, and does not close it.
@@ -129,6 +135,14 @@ func (c Config) OnLoopback() bool {
 
 func (c Config) listensForHTTP() bool {
 	return c.HTTP != "" && c.HTTP != HTTPInMemory && c.HTTP != HTTPDisabled
+}
+
+// archiveFolder returns the folder of the archive, or "" if there is none.
+func (c Config) archiveFolder() string {
+	if c.Archive == retention.NoArchive {
+		return ""
+	}
+	return c.Archive
 }
 
 func (c Config) validate() error {

@@ -37,7 +37,7 @@ type Status struct {
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
 
 	Regions []RegionStatus `json:"regions,omitempty"` // other regions, on a voter
-	Disk    *DiskStatus    `json:"disk,omitempty"`    // on a voter
+	Disk    *DiskStatus    `json:"disk,omitempty"`    // nil until the node has measured it
 	Twins   []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
 
 	// how far this node's clock is ahead of the median of the voters' clocks
@@ -51,6 +51,7 @@ type Status struct {
 	VoterHistory string `json:"voter_history,omitempty"`
 
 	StateVersion StateVersionStatus `json:"state_version"`
+	Retention    RetentionStatus    `json:"retention"`
 
 	Attestation AttestationStatus `json:"attestation"`
 	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a federation of one region
@@ -92,12 +93,40 @@ type TwinStatus struct {
 	Seen   string `json:"seen"` // when both last ran; RFC 3339
 }
 
-// DiskStatus is the free space on a voter's disk.
+// DiskStatus is the use of a node's disk.
 type DiskStatus struct {
 	FreeBytes int64  `json:"free_bytes"`
 	FreeFiles uint64 `json:"free_files"` // inodes; 2⁶³-1 if the file system has no limit
 	MinBytes  int64  `json:"min_bytes"`  // with less free space, a leader accepts no proofs; negative: no limit
 	Low       bool   `json:"low"`        // there is less than min_bytes
+
+	UsedBytes int64 `json:"used_bytes,omitempty"` // by the node's home
+	// GrowthBytes is the growth of the home in a day. It is missing until the node has measured for ten minutes.
+	GrowthBytes *int64 `json:"growth_bytes,omitempty"`
+	// SteadyBytes estimates the size at which pruning will hold the home. It is missing once pruning has begun.
+	SteadyBytes int64 `json:"steady_bytes,omitempty"`
+	// FullOn is the day (UTC, YYYY-MM-DD) on which only min_bytes will be free, if that is within a hundred years.
+	FullOn string `json:"full_on,omitempty"`
+}
+
+// What pruning can wait for; see [RetentionStatus].
+const (
+	WaitsForHorizon  = "horizon"  // the region's clock was ahead
+	WaitsForSnapshot = "snapshot" // the node has no newer certified snapshot
+	WaitsForArchive  = "archive"  // the backup is behind, damaged or missing
+	WaitsForExport   = "export"   // the receiver of logs lacks old calls
+	WaitsForParent   = "parent"   // old entries are not anchored
+	WaitsForStore    = "store"    // reading or deleting failed
+)
+
+// RetentionStatus says how long a node keeps entries, and what holds up their deletion.
+type RetentionStatus struct {
+	KeepDays int    `json:"keep_days,omitempty"` // days with proofs; 0: the node deletes nothing
+	Archive  string `json:"archive,omitempty"`   // folder on the node's machine, or "none"
+	// horizon, snapshot, archive, export, parent or store
+	WaitsFor string `json:"waits_for,omitempty"`
+	Reason   string `json:"reason,omitempty"`    // the same, for people
+	LateDays int    `json:"late_days,omitempty"` // days with proofs that should have been deleted
 }
 
 // DocumentStatus names the federation document in force.
@@ -154,6 +183,9 @@ type LedgerStatus struct {
 	Root    string       `json:"root"`
 	LogTime outcome.Time `json:"log_time,omitempty"` // of the last entry, RFC 3339
 	Seal    *SealStatus  `json:"seal,omitempty"`     // the newest
+
+	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
+	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
 
 	// AheadMillis is how far log time is ahead of the region's clock now, because that clock was once ahead.
 	AheadMillis int64        `json:"ahead_ms,omitempty"`

@@ -38,6 +38,7 @@ type (
 	ChildLink          = wire.Link
 	Claims             = wire.Claims
 	DiskStatus         = wire.DiskStatus
+	RetentionStatus    = wire.RetentionStatus
 	DocumentStatus     = wire.DocumentStatus
 	Entries            = wire.Entries
 	IndexLag           = wire.IndexLag

@@ -1,0 +1,61 @@
+package retention
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Keep says for how many days a node keeps entries. Only days with proofs count. A node keeps at least the
+// constitution's history_days, whatever this says.
+type Keep int
+
+const (
+	// Default is [All] on a voter, because an audit record must not vanish unasked. On a member it is history_days.
+	Default Keep = 0
+	// All deletes nothing.
+	All Keep = -1
+
+	keepMin Keep = 2
+	keepMax Keep = 36_500
+)
+
+// NoArchive, in place of the archive's folder, lets a voter delete entries that no backup has.
+const NoArchive = "none"
+
+// ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.
+var ErrNeedsArchive = errors.New("a voter with --keep needs --archive: " +
+	"name the folder of `bizra backup`, or delete old entries for good with --archive none")
+
+// ParseKeep reads "all" or a number of days, such as "90d". An empty text gives [Default].
+func ParseKeep(text string) (Keep, error) {
+	switch text {
+	case "":
+		return Default, nil
+	case "all":
+		return All, nil
+	}
+
+	digits, hasUnit := strings.CutSuffix(text, "d")
+	days, err := strconv.Atoi(digits)
+	if !hasUnit || err != nil || Keep(days) < keepMin || Keep(days) > keepMax {
+		return Default, fmt.Errorf("it must be all, or from %v to %v, such as 90d", keepMin, keepMax)
+	}
+	return Keep(days), nil
+}
+
+// String returns the text that [ParseKeep] reads.
+func (k Keep) String() string {
+	switch k {
+	case Default:
+		return ""
+	case All:
+		return "all"
+	default:
+		return fmt.Sprintf("%dd", int(k))
+	}
+}
+
+// Prunes reports whether a node in that role deletes old entries.
+func (k Keep) Prunes(votes bool) bool { return k > 0 || (k == Default && !votes) }
