@@ -84,14 +84,14 @@ func (v *View) AttestedSize() (int64, error) {
 }
 
 // Certificate returns the certificate of one of this region's seals, or [ErrNotFound] if the seal has none of its own.
-// See also [View.CertificatesFrom].
+// A seal before [View.FirstSeal] gives [ErrPruned]. See also [View.CertificatesFrom].
 func (v *View) Certificate(number int64) ([]byte, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("certificate of seal %d: %w", number, ErrNotFound)
 	}
 	b, err := v.snap.Get(certificateKey(number))
 	if err != nil {
-		return nil, fmt.Errorf("certificate of seal %d: %w", number, err)
+		return nil, fmt.Errorf("certificate of seal %d: %w", number, orPruned(v.snap, number, err))
 	}
 	return b, nil
 }

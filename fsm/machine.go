@@ -44,10 +44,12 @@ type Config struct {
 	Observer Observer
 	// StateVersions are those that the machine can execute. The default is [KnownStateVersions]; tests add another one.
 	StateVersions []StateVersion
+	// Archive supplies pruned entries and hashes to views. Execution never reads it. It may be nil.
+	Archive ledger.Archive
 }
 
 // Machine is the state machine of one region. Only one goroutine at a time may call Apply, ApplyEntries and ApplySeal.
-// It owns all fields but sealed and published. Other goroutines read through [Machine.View].
+// It owns all fields but sealed, pruning and published. Other goroutines read through [Machine.View].
 type Machine struct {
 	// These last as long as the machine.
 	cfg        Config
@@ -58,6 +60,7 @@ type Machine struct {
 	txn        *store.Txn // changes of the current call
 	scratch    *store.Txn // child of txn: changes of the current proof
 	sealed     sealed
+	pruning    pruning
 
 	offered       []byte // see [Machine.OfferDocument]
 	offeredDigest [32]byte
@@ -172,6 +175,9 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 
 // reload reads the state again from the store. It is called at start, and to undo a failed call.
 func (m *Machine) reload() (err error) {
+	m.pruning.mu.Lock()
+	defer m.pruning.mu.Unlock()
+
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
@@ -206,7 +212,7 @@ func (m *Machine) reload() (err error) {
 		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), state)
 	}
 
-	if err := errors.Join(m.proofIndex.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil {
+	if err := errors.Join(m.loadProofIndex(), m.loadRecent(), m.loadPending()); err != nil {
 		return err
 	}
 	if !hasEntries {
@@ -465,6 +471,9 @@ func (m *Machine) write(marks []store.Write) error {
 	if err := save(m.enc, m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
+
+	m.pruning.mu.Lock()
+	defer m.pruning.mu.Unlock()
 
 	m.activity.save(m.txn)
 	writes := append(m.txn.Writes(), marks...)

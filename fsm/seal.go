@@ -180,7 +180,9 @@ func sealAt(e encoding, g store.Getter, number int64) (*Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("seal %d: %w", number, ErrNotFound)
 	}
-	return sealUnder(e, g, sealKey(number))
+
+	s, err := sealUnder(e, g, sealKey(number))
+	return s, orPruned(g, number, err)
 }
 
 func sealUnder(e encoding, g store.Getter, key []byte) (*Seal, error) {

@@ -258,6 +258,7 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 // machine must not be used afterward.
 func (m *Machine) Close() error {
 	m.stopped = fmt.Errorf("%w: the machine was closed", ErrStop)
+	m.pruning.close()
 	return m.sealed.close()
 }
 

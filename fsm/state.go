@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// The first byte of a key says what the record is. The ledger uses E, H and L, and the prefix tree T. In these
+// The first byte of a key says what the record is. The ledger uses D, E, H and L, and the prefix tree T. In these
 // comments, "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
 const (
 	keyState    = 'S' // ‖ one of the names below: the state without sessions, which the prefix tree covers
@@ -29,6 +29,7 @@ const (
 
 	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every
 	// snapshot has them.
+	keyFirstSeal   = 'Y' // number of the first seal that this replica has, unless it is 0
 	keyAttest      = 'A' // number of certified seals
 	keyCertificate = 'C' // ‖ number of a seal: its certificate
 	keyLock        = 'V' // ‖ region: the checkpoints that this region voted for

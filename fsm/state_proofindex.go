@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -109,6 +110,26 @@ func (x *proofIndex) extend(r store.Reader, size int64) error {
 	return scanRows(r, x.size.Load(), inFullGroups(size), x.addRow)
 }
 
+// forget frees the blocks before an entry, which begins a group. An empty index then begins there.
+func (x *proofIndex) forget(first int64) {
+	block, _, _ := locateGroup(first / groupEntries)
+	blocks := *x.blocks.Load()
+	kept := blocks[min(block, len(blocks)):]
+	x.blocks.Store(new(append(make([]*filterBlock, block), kept...)))
+	x.size.Store(max(x.size.Load(), first))
+}
+
+// loadProofIndex indexes the rows that the store has and the index lacks.
+func (m *Machine) loadProofIndex() error {
+	first, err := ledger.View{Reader: m.st}.First()
+	if err != nil {
+		return err
+	}
+
+	m.proofIndex.forget(first)
+	return m.proofIndex.extend(m.st, m.log.Size())
+}
+
 // addRow adds the next entry. Lookups see it when its group is full.
 func (x *proofIndex) addRow(index int64, r *row) {
 	blocks := *x.blocks.Load()
@@ -168,6 +189,10 @@ func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
 		blocks := *x.blocks.Load()
 		for groups := size / groupEntries; groups > 0; {
 			block, _, lastGroup := locateGroup(groups - 1)
+			if block >= len(blocks) || blocks[block] == nil {
+				return // the rest is pruned
+			}
+
 			groups -= lastGroup + 1 // now the number of groups before this block
 			for _, offset := range blocks[block].candidates(&positions, lastGroup, key.kind, tag) {
 				if !yield(groups*groupEntries + offset) {

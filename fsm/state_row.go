@@ -145,16 +145,20 @@ func (v *View) entries() (entries, error) {
 	return entries{v.snap, size, v.snap, v.proofIndex}, err
 }
 
-// scanRows visits the rows from ≤ index < to.
+// scanRows visits the rows from ≤ index < to that are not pruned.
 func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) error {
 	var next row
-	return r.Scan(numbered(keyRow, from), numbered(keyRow, to), func(_, value []byte) (err error) {
-		next, err = parseRow(value)
-		if err == nil {
-			visit(from, &next)
-			from++
+	return r.Scan(numbered(keyRow, from), numbered(keyRow, max(from, to)), func(key, value []byte) error {
+		index, err := entryIndex(key[1:])
+		if err != nil {
+			return err
 		}
-		return err
+		if next, err = parseRow(value); err != nil {
+			return err
+		}
+
+		visit(index, &next)
+		return nil
 	})
 }
 

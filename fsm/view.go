@@ -19,6 +19,7 @@ const PageMax = 1000
 // View reads the state at one moment. It must be closed.
 type View struct {
 	snap       store.Snapshot
+	archive    ledger.Archive
 	enc        encoding
 	region     string
 	head       head
@@ -37,6 +38,7 @@ func (m *Machine) View() (*View, error) { return m.Viewer()(m.st) }
 // machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 	v := View{
+		archive:    m.cfg.Archive,
 		enc:        m.enc,
 		region:     m.cfg.Region,
 		lastHead:   &m.lastHead,
@@ -122,7 +124,7 @@ func (v *View) OnClose(done func()) { v.done = done }
 func (v *View) Region() string { return v.region }
 
 // Ledger returns the ledger for reading.
-func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap} }
+func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap, Archive: v.archive} }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }
@@ -254,7 +256,7 @@ func (v *View) VoterChanges() (indexes []int64, err error) {
 // Seals returns the number of seals.
 func (v *View) Seals() int64 { return v.meta.Seals }
 
-// SealAt returns the seal with a number, or [ErrNotFound].
+// SealAt returns the seal with a number, [ErrNotFound] or [ErrPruned].
 func (v *View) SealAt(number int64) (*Seal, error) { return sealAt(v.enc, v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
@@ -268,6 +270,7 @@ func (v *View) WithheldAt(number int64) (*Seal, error) {
 }
 
 // SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
+// It returns [ErrPruned] if that may be a seal which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
 	return v.SealUnder(0, size)
 }
@@ -277,15 +280,42 @@ func (v *View) SealUnder(document, size int64) (int64, error) {
 	return sealFrom(v.enc, v.snap, v.meta.Seals, document, size)
 }
 
+// SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers to which a later seal is as
+// good, and never returns [ErrPruned].
+func (v *View) SealCovering(size int64) (int64, error) {
+	number, _, err := searchSeals(v.enc, v.snap, v.meta.Seals, 0, size)
+	return number, err
+}
+
 func sealFrom(e encoding, g store.Getter, seals, document, size int64) (int64, error) {
-	var failed error
-	n := sort.Search(int(seals), func(i int) bool {
+	number, certain, err := searchSeals(e, g, seals, document, size)
+	if err == nil && !certain {
+		err = fmt.Errorf("the seal of %d entries: %w", size, ledger.Pruned(g))
+	}
+	return number, err
+}
+
+// searchSeals returns the first seal in g that has at least a document's version and a size. certain is false if a
+// pruned seal may have had them too.
+func searchSeals(e encoding, g store.Getter, seals, document, size int64) (number int64, certain bool, failed error) {
+	exact := false
+	followsPruned := false // the search ends with the two seals around the result
+	found := sort.Search(int(seals), func(i int) bool {
 		s, err := sealAt(e, g, int64(i))
-		if err != nil {
+		switch {
+		case errors.Is(err, ErrPruned):
+			followsPruned = true
+			return false
+		case err != nil:
 			failed = err
 			return true
+		case s.Size < size || s.Document < document:
+			followsPruned = false
+			return false
 		}
-		return s.Size >= size && s.Document >= document
+
+		exact = s.Size == size
+		return true
 	})
-	return int64(n), failed
+	return int64(found), exact || !followsPruned, failed
 }

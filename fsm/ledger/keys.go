@@ -16,6 +16,7 @@ const (
 	prefixEntry = 'E' // index → entry
 	prefixHash  = 'H' // tlog's stored hash index → hash
 	prefixSize  = 'L' // → number of entries
+	prefixStart = 'D' // → first entry ‖ first entry with hashes ‖ edge before that; only if pruned
 )
 
 const numberBytes = 8

@@ -4,6 +4,8 @@
 // An entry's index never changes. Append writes through a [KV]: to undo an append, drop the KV and open the
 // Log again. Any RFC 6962 verifier can check the proofs.
 //
+// A ledger may be pruned: it then lacks its oldest entries, and reads them from an [Archive] or gives [ErrPruned].
+//
 // The package does not interpret entries and does not decide which ones may be appended. A [Log] has one writer and no
 // mutex. A [View] has no state, so it is as safe for concurrent use as its reader.
 package ledger
@@ -47,6 +49,7 @@ type KV interface {
 // is not safe for concurrent use.
 type Log struct {
 	edge   edge
+	first  int64  // entries before it are appended as leaf hashes; see [Begin]
 	key    []byte // scratch
 	hashes []Hash // scratch
 }
@@ -81,17 +84,15 @@ func (e *edge) push(stored []Hash) {
 // Open reads the size and the right edge. It checks them against the last entry, and checks that nothing follows that
 // entry. If they do not match, the error is a *Corruption.
 func Open(r store.Reader) (*Log, error) {
-	view := View{r}
+	view := View{Reader: r}
 	size, err := view.Size()
 	if err != nil {
 		return nil, fmt.Errorf("opening the ledger: %w", err)
 	}
 
 	l := &Log{}
-	if size > 0 {
-		if err := l.load(view, size); err != nil {
-			return nil, fmt.Errorf("opening the ledger: %w", err)
-		}
+	if err := l.load(view, size); err != nil {
+		return nil, fmt.Errorf("opening the ledger: %w", err)
 	}
 
 	// Neither an entry nor a hash may follow the last entry.
@@ -99,7 +100,7 @@ func Open(r store.Reader) (*Log, error) {
 		part Part
 		key  []byte
 	}{
-		{PartEntry, appendNumberKey(nil, prefixEntry, size)},
+		{PartEntry, appendNumberKey(nil, prefixEntry, max(size, l.first))},
 		{PartHash, appendNumberKey(nil, prefixHash, tlog.StoredHashCount(size))},
 	} {
 		switch _, err := r.Get(at.key); {
@@ -116,20 +117,27 @@ func Open(r store.Reader) (*Log, error) {
 
 // load builds the edge without the last entry from stored hashes. It then appends the last entry and compares the
 // hashes.
-func (l *Log) load(view View, size int64) error {
-	l.edge.size = size - 1
-	for level := range sizeMaxLog2 + 1 {
-		if l.edge.size>>uint(level)&1 == 0 {
-			continue
-		}
-		h, err := view.storedHash(tlog.StoredHashIndex(level, l.edge.size>>uint(level)-1))
-		if err != nil {
-			return err
-		}
-		l.edge.hash[level] = h
+func (l *Log) load(view View, size int64) (err error) {
+	if l.first, err = view.First(); err != nil {
+		return err
 	}
 
-	last, err := view.Entry(size - 1)
+	// The ledger has no entry yet if it is empty, or is still receiving the leaf hashes before its first one.
+	hasEntry := size > l.first
+	if hasEntry {
+		size--
+	}
+
+	hashes, err := view.Edge(size)
+	if err != nil {
+		return err
+	}
+	l.edge = newEdge(size, hashes)
+	if !hasEntry {
+		return nil
+	}
+
+	last, err := view.Entry(size)
 	if err != nil {
 		return err
 	}
@@ -157,16 +165,34 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 		return 0, fmt.Errorf("appending %d bytes: %w", len(entry), ErrEntryTooLarge)
 	case index >= SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
-	}
-
-	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
-	l.hashes = append(l.hashes[:0], tlog.RecordHash(entry))
-	for level := 0; index>>level&1 == 1; level++ {
-		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hash[level], l.hashes[level]))
+	case index < l.first:
+		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w", index, l.first, ErrOutOfRange)
 	}
 
 	l.key = appendNumberKey(l.key[:0], prefixEntry, index)
 	kv.Set(l.key, entry)
+	l.appendHashes(kv, LeafHash(entry))
+	return index, nil
+}
+
+// AppendLeaf is [Log.Append] for the leaf hash of an entry before the first one; see [Begin]. From the first entry on,
+// it returns ErrOutOfRange.
+func (l *Log) AppendLeaf(kv KV, leaf Hash) error {
+	if l.edge.size >= l.first {
+		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, ErrOutOfRange)
+	}
+	l.appendHashes(kv, leaf)
+	return nil
+}
+
+func (l *Log) appendHashes(kv KV, leaf Hash) {
+	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
+	index := l.edge.size
+	l.hashes = append(l.hashes[:0], leaf)
+	for level := 0; index>>level&1 == 1; level++ {
+		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hash[level], l.hashes[level]))
+	}
+
 	first := tlog.StoredHashIndex(0, index)
 	for i := range l.hashes {
 		l.key = appendNumberKey(l.key[:0], prefixHash, first+int64(i))
@@ -177,7 +203,6 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	l.key = appendNumberKey(l.key[:0], prefixSize, l.edge.size)
 	// The prefix alone is the key of the size, and the number after it is the value.
 	kv.Set(l.key[:1], l.key[1:])
-	return index, nil
 }
 
 // EmptyRoot returns the root of an empty tree, SHA-256 of the empty string (RFC 6962 §2.1).

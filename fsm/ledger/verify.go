@@ -16,6 +16,7 @@ type Part string
 // The parts.
 const (
 	PartSize  Part = "size"
+	PartStart Part = "start"
 	PartEntry Part = "entry"
 	PartHash  Part = "stored hash"
 )
@@ -39,7 +40,7 @@ func badHash(index, stored int64, detail string) error {
 }
 
 // Verify recomputes all stored hashes from the entries and compares them. It returns a *Corruption for the first part
-// that is missing, different or surplus.
+// that is missing, different or surplus. Where entries are pruned, it begins at their leaf hashes. It reads no archive.
 //
 // Verify calls visit with each entry in order, and stops if visit returns an error. The entry is valid until visit
 // returns. It calls progress now and then, and at the end. Both functions may be nil.
@@ -56,8 +57,20 @@ func (v View) Verify(
 		progress = func(int64, int64) {}
 	}
 
-	var verified edge
-	if err := v.each(prefixEntry, PartEntry, size, func(index int64, entry []byte) error {
+	begins, err := readStart(v.Reader)
+	if err != nil {
+		return err
+	}
+	if begins.first > 0 && begins.first >= size {
+		return missing(PartEntry, begins.first)
+	}
+
+	verified := newEdge(begins.firstHash, begins.edge)
+	if err := v.checkLeaves(ctx, &verified, begins.first); err != nil {
+		return err
+	}
+
+	if err := v.each(prefixEntry, PartEntry, begins.first, size, func(index int64, entry []byte) error {
 		if index%verifyStep == 0 {
 			if err := ctx.Err(); err != nil {
 				return err
@@ -74,7 +87,8 @@ func (v View) Verify(
 
 	// checkNext has compared the hashes. This pass finds surplus ones.
 	ignore := func(int64, []byte) error { return nil }
-	if err := v.each(prefixHash, PartHash, tlog.StoredHashCount(size), ignore); err != nil {
+	firstStored := tlog.StoredHashCount(begins.firstHash)
+	if err := v.each(prefixHash, PartHash, firstStored, tlog.StoredHashCount(size), ignore); err != nil {
 		return err
 	}
 
@@ -82,9 +96,9 @@ func (v View) Verify(
 	return nil
 }
 
-// each visits the records with a prefix. Their numbers must be exactly those below count.
-func (v View) each(prefix byte, part Part, count int64, visit func(n int64, value []byte) error) error {
-	n := int64(0)
+// each visits the records with a prefix. Their numbers must be exactly first ≤ n < count.
+func (v View) each(prefix byte, part Part, first, count int64, visit func(n int64, value []byte) error) error {
+	n := first
 	corrupt := func(detail string) error {
 		if part == PartHash {
 			return badHash(writer(tlog.SplitStoredHashIndex(n)), n, detail)
@@ -111,7 +125,30 @@ func (v View) checkNext(e *edge, entry []byte) error {
 		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes, at most %d", len(entry), EntryBytesMax)}
 	}
 
-	stored, err := tlog.StoredHashes(e.size, entry, e)
+	return v.checkLeaf(e, LeafHash(entry))
+}
+
+// checkLeaves is [View.checkLeaf] for the stored leaf hashes, until the edge has the given size.
+func (v View) checkLeaves(ctx context.Context, e *edge, size int64) error {
+	for e.size < size {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		leaf, err := v.storedHash(tlog.StoredHashIndex(0, e.size))
+		if err != nil {
+			return err
+		}
+		if err := v.checkLeaf(e, leaf); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkLeaf is [View.checkNext] for the leaf hash of an entry.
+func (v View) checkLeaf(e *edge, leaf Hash) error {
+	stored, err := tlog.StoredHashesForRecordHash(e.size, leaf, e)
 	if err != nil {
 		return fmt.Errorf("hashing entry %d: %w", e.size, err)
 	}

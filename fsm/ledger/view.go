@@ -13,7 +13,11 @@ import (
 
 // View reads the ledger from a store or, if several reads must agree, from a snapshot. An index or a size beyond the
 // ledger gives ErrOutOfRange. A missing or malformed record gives a *Corruption.
-type View struct{ store.Reader }
+// A pruned part that the archive does not supply gives a *PrunedError.
+type View struct {
+	store.Reader
+	Archive Archive // may be nil
+}
 
 // Size returns the number of entries.
 func (v View) Size() (int64, error) { return readSize(v.Reader) }
@@ -50,7 +54,21 @@ func (v View) has(size int64) error {
 }
 
 // Entry returns entry index.
-func (v View) Entry(index int64) ([]byte, error) { return ReadEntry(v.Reader, index) }
+func (v View) Entry(index int64) ([]byte, error) {
+	entry, err := ReadEntry(v.Reader, index)
+	if v.Archive == nil || !errors.Is(err, ErrPruned) {
+		return entry, err
+	}
+
+	err = v.visitEntries(index, index+1, func(archived []byte) bool {
+		entry = append([]byte{}, archived...)
+		return true
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading entry %d: %w", index, err)
+	}
+	return entry, nil
+}
 
 // ReadEntry returns entry index from g. A *store.Txn also has the entries that were appended through it.
 func ReadEntry(g store.Getter, index int64) ([]byte, error) {
@@ -61,6 +79,9 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	entry, err := g.Get(appendNumberKey(nil, prefixEntry, index))
 	if err == nil {
 		return entry, nil
+	}
+	if errors.Is(err, ErrPruned) {
+		err = Pruned(g)
 	}
 	if !errors.Is(err, store.ErrNotFound) {
 		return nil, fmt.Errorf("reading entry %d: %w", index, err)
@@ -93,31 +114,63 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	}
 
 	total := 0
+	err = v.visitEntries(from, to, func(entry []byte) bool {
+		total += len(entry)
+		if len(entries) > 0 && total > bytesMax {
+			return false
+		}
+		entries = append(entries, append([]byte{}, entry...))
+		return true
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading entry %d: %w", from+int64(len(entries)), err)
+	}
+	return entries, nil
+}
+
+// visitEntries visits the entries from ≤ index < to, in the archive and then in the store, until visit returns false.
+func (v View) visitEntries(from, to int64, visit func(entry []byte) bool) error {
+	pruned, err := v.newPrunedReader()
+	if err != nil {
+		return err
+	}
+
+	for from < pruned.first {
+		tile, err := pruned.entryTile(from / TileWidth)
+		if err != nil {
+			return err
+		}
+		for _, entry := range tile[from%TileWidth:] {
+			from++
+			if !visit(entry) || from == to {
+				return nil
+			}
+		}
+	}
+
+	return v.visitStored(from, to, visit)
+}
+
+func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 	lower := appendNumberKey(nil, prefixEntry, from)
 	upper := appendNumberKey(nil, prefixEntry, to)
-	err = v.Scan(lower, upper, func(key, entry []byte) error {
+	err := v.Scan(lower, upper, func(key, entry []byte) error {
 		if !isKey(key, prefixEntry, from) {
 			return missing(PartEntry, from)
 		}
-
-		total += len(entry)
-		if len(entries) > 0 && total > bytesMax {
+		if !visit(entry) {
 			// End the range here, so that the rest does not count as missing.
 			to = from
 			return store.ErrEnough
 		}
 
-		entries = append(entries, append([]byte{}, entry...))
 		from++
 		return nil
 	})
 	if err == nil && from < to {
-		err = missing(PartEntry, from)
+		return missing(PartEntry, from)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("reading entry %d: %w", from, err)
-	}
-	return entries, nil
+	return err
 }
 
 // LeafHash returns the stored leaf hash of entry index.
@@ -185,6 +238,12 @@ const tileHeightMax = 12
 // TileHeight is the height of tiles in c2sp.org/tlog-tiles: 256 hashes or entries each.
 const TileHeight = 8
 
+// TileWidth is the number of hashes or entries in a full tile.
+const TileWidth = 1 << TileHeight
+
+// lengthBytes is the size of the length before each entry in a tile.
+const lengthBytes = 2
+
 // Tile returns a tile in the format of c2sp.org/tlog-tiles: its hashes in sequence. A tile of level −1 has entries
 // instead, each after its length in two bytes, at most 16 MiB together; its height must be TileHeight. If the ledger is
 // too short to fill the tile to its width, the error is ErrOutOfRange.
@@ -237,7 +296,7 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 
 	bytesTotal := 0
 	for _, e := range entries {
-		bytesTotal += 2 + len(e)
+		bytesTotal += lengthBytes + len(e)
 	}
 
 	b := make([]byte, 0, bytesTotal)
@@ -254,19 +313,38 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 
 // ReadHashes implements tlog.HashReader over the stored hashes.
 func (v View) ReadHashes(indexes []int64) ([]Hash, error) {
+	var pruned *prunedReader
 	hashes := make([]Hash, len(indexes))
 	for i, index := range indexes {
-		h, err := v.storedHash(index)
+		hash, err := v.uncutHash(index)
+		if errors.Is(err, ErrPruned) {
+			// A store that is no snapshot can be cut further between two reads.
+			if pruned == nil || index >= tlog.StoredHashCount(pruned.firstHash) {
+				if pruned, err = v.newPrunedReader(); err != nil {
+					return nil, err
+				}
+			}
+			hash, err = pruned.hash(index)
+		}
 		if err != nil {
 			return nil, err
 		}
-		hashes[i] = h
+		hashes[i] = hash
 	}
 	return hashes, nil
 }
 
 // storedHash reads a hash that must exist at the ledger's size.
 func (v View) storedHash(index int64) (Hash, error) {
+	hashes, err := v.ReadHashes([]int64{index})
+	if err != nil {
+		return Hash{}, err
+	}
+	return hashes[0], nil
+}
+
+// uncutHash is [View.storedHash] without the edge and the archive.
+func (v View) uncutHash(index int64) (Hash, error) {
 	b, err := v.Get(appendNumberKey(nil, prefixHash, index))
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return Hash{}, fmt.Errorf("reading stored hash %d: %w", index, err)

@@ -1,0 +1,147 @@
+package ledger
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/bits"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
+)
+
+// Archive has the tiles of a ledger outside of its store. A [View] does not trust it: whatever it gives is verified
+// against the store's hashes. It must be safe for concurrent use.
+type Archive interface {
+	// Tile returns a tile of height [TileHeight], in the form of [View.Tile]. A tile of hashes may be wider than asked.
+	Tile(t tlog.Tile) ([]byte, error)
+}
+
+// Local returns the view without its archive.
+func (v View) Local() View { return View{Reader: v.Reader} }
+
+// prunedReader reads what lies before the start of a ledger, for one call of a view.
+type prunedReader struct {
+	start
+	view  View
+	tiles map[tlog.Tile][]Hash // verified
+}
+
+func (v View) newPrunedReader() (*prunedReader, error) {
+	s, err := readStart(v.Reader)
+	return &prunedReader{start: s, view: v, tiles: map[tlog.Tile][]Hash{}}, err
+}
+
+// hash returns a stored hash that the store has cut.
+func (r *prunedReader) hash(index int64) (Hash, error) {
+	if at := slices.Index(edgeIndexes(r.firstHash), index); at >= 0 {
+		return r.edge[at], nil
+	}
+
+	level, n := tlog.SplitStoredHashIndex(index)
+	if writer(level, n) >= r.firstHash {
+		return Hash{}, badHash(writer(level, n), index, "missing")
+	}
+
+	// A tile has only its lowest level. The hash is the root over some neighbors there.
+	height := level % TileHeight
+	lowest := n << height
+	hashes, err := r.hashTile(level/TileHeight, lowest/TileWidth)
+	if err != nil {
+		return Hash{}, err
+	}
+	return subtreeHash(hashes[lowest%TileWidth:][:1<<height]), nil
+}
+
+// hashTile returns a verified tile of the tree of the first firstHash entries.
+func (r *prunedReader) hashTile(level int, number int64) ([]Hash, error) {
+	width := min(TileWidth, r.firstHash>>(level*TileHeight)-number*TileWidth)
+	tile := tlog.Tile{H: TileHeight, L: level, N: number, W: int(width)}
+	if hashes, ok := r.tiles[tile]; ok {
+		return hashes, nil
+	}
+
+	data, err := r.fetch(tile)
+	if err != nil {
+		return nil, err
+	}
+	if len(data) < tile.W*tlog.HashSize {
+		return nil, r.mismatch(tile)
+	}
+
+	// A full tile is one subtree, whose root is in the tile above. The subtrees of a partial tile are on the edge. So
+	// every tile is verified against the edge in the end.
+	hashes := splitHashes(data[:tile.W*tlog.HashSize])
+	for done := 0; done < tile.W; {
+		height := bits.Len(uint(tile.W-done)) - 1 // #nosec G115 -- positive
+		want, err := r.hash(tlog.StoredHashIndex(level*TileHeight+height, (number*TileWidth+int64(done))>>height))
+		if err != nil {
+			return nil, err
+		}
+		if subtreeHash(hashes[done:][:1<<height]) != want {
+			return nil, r.mismatch(tile)
+		}
+		done += 1 << height
+	}
+
+	r.tiles[tile] = hashes
+	return hashes, nil
+}
+
+// entryTile returns the verified entries of a tile before the first entry.
+func (r *prunedReader) entryTile(number int64) ([][]byte, error) {
+	tile := tlog.Tile{H: TileHeight, L: -1, N: number, W: TileWidth}
+	data, err := r.fetch(tile)
+	if err != nil {
+		return nil, err
+	}
+
+	entries := make([][]byte, TileWidth)
+	leaves := make([]Hash, TileWidth)
+	for i := range entries {
+		if len(data) < lengthBytes {
+			return nil, r.mismatch(tile)
+		}
+		end := lengthBytes + int(binary.BigEndian.Uint16(data))
+		if len(data) < end {
+			return nil, r.mismatch(tile)
+		}
+
+		entries[i] = data[lengthBytes:end]
+		leaves[i] = LeafHash(entries[i])
+		data = data[end:]
+	}
+
+	want, err := r.view.storedHash(tlog.StoredHashIndex(TileHeight, number))
+	if err != nil {
+		return nil, err
+	}
+	if subtreeHash(leaves) != want {
+		return nil, r.mismatch(tile)
+	}
+	return entries, nil
+}
+
+func (r *prunedReader) fetch(tile tlog.Tile) ([]byte, error) {
+	if r.view.Archive == nil {
+		return nil, &PrunedError{First: r.first}
+	}
+
+	data, err := r.view.Archive.Tile(tile)
+	if err != nil {
+		return nil, &PrunedError{First: r.first, Archive: err}
+	}
+	return data, nil
+}
+
+func (r *prunedReader) mismatch(tile tlog.Tile) error {
+	return &PrunedError{First: r.first, Archive: fmt.Errorf("%s does not match the ledger", tile.Path())}
+}
+
+// subtreeHash returns the root over hashes, whose number is a power of two.
+func subtreeHash(hashes []Hash) Hash {
+	if len(hashes) == 1 {
+		return hashes[0]
+	}
+	half := len(hashes) / 2
+	return tlog.NodeHash(subtreeHash(hashes[:half]), subtreeHash(hashes[half:]))
+}

@@ -1,0 +1,214 @@
+package fsm
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// ErrPruned matches the error for an entry, a hash or a seal that this replica has deleted or never fetched. It does
+// not match [ErrNotFound], and is no sign of a fork or of damage. The error is mostly a [*ledger.PrunedError].
+var ErrPruned = ledger.ErrPruned
+
+// pruneBatch is the most seals or index records that pruning handles while a command waits.
+const pruneBatch = 512
+
+// pruning lets [Machine.Prune] work beside the goroutine of Apply. Execution uses nothing that may be pruned, so only
+// its commits and reloads exclude a batch.
+type pruning struct {
+	mu     sync.Mutex // protects the fields below, and changes of the proof index
+	closed bool
+	swept  int64 // no seal or index record is left to delete before this entry
+}
+
+func (p *pruning) close() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+}
+
+// Prune deletes the entries before first, with their rows, records, seals, certificates and indexes, and those of
+// their hashes that are before [View.HashHorizon]. It lowers first to the horizon, to the last certified entry and to a
+// multiple of 256, so no argument can change a result. Open views can still read what they had by its index.
+//
+// Any goroutine may call it. It works in small commits, and the next call finishes what an interrupted one has left.
+// Once the machine is closed, it returns [ErrNoState].
+func (m *Machine) Prune(ctx context.Context, first int64) error {
+	swept := false
+	err := m.inBatches(ctx, func(v *View, txn *store.Txn) (more bool, err error) {
+		first, err = v.cutSeries(txn, first)
+		swept = first <= m.pruning.swept
+		return false, err
+	})
+	if err != nil || swept {
+		return err
+	}
+
+	finish := func(*View, *store.Txn) (bool, error) {
+		m.proofIndex.forget(first)
+		m.pruning.swept = first
+		return false, nil
+	}
+	for _, step := range []pruneStep{
+		sweepSeals(first), sweepIndex(keySession, first), sweepIndex(keyStep, first), sweepIndex(keyEpoch, first),
+		finish,
+	} {
+		if err := m.inBatches(ctx, step); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pruneStep adds one batch of deletions to txn. Nothing else is committed between the view and txn.
+type pruneStep func(v *View, txn *store.Txn) (more bool, err error)
+
+func (m *Machine) inBatches(ctx context.Context, step pruneStep) (err error) {
+	for more := true; more; {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if more, err = m.commitBatch(step); err != nil {
+			return fmt.Errorf("prune the ledger of region %s: %w", m.cfg.Region, err)
+		}
+	}
+	return nil
+}
+
+func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
+	m.pruning.mu.Lock()
+	defer m.pruning.mu.Unlock()
+	if m.pruning.closed {
+		return false, ErrNoState
+	}
+
+	txn := store.NewTxn(m.st)
+	more, err = Query(m, func(v *View) (bool, error) { return step(v, txn) })
+	if err != nil || len(txn.Writes()) == 0 {
+		return more, err
+	}
+	return more, m.st.Commit(txn.Writes())
+}
+
+// cutSeries cuts all series as close to the wanted entry as is safe, and returns the new first entry.
+func (v *View) cutSeries(txn *store.Txn, wanted int64) (first int64, err error) {
+	was, err1 := v.Ledger().First()
+	wasHash, err2 := v.Ledger().FirstHash()
+	certified, err3 := v.CertifiedSize()
+	horizon, hashHorizon := int64(0), int64(0) // HORIZON
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return 0, err
+	}
+
+	first = max(was, inFullGroups(min(wanted, horizon, certified-1)))
+	firstHash := inFullGroups(min(first, hashHorizon))
+	if first == was && firstHash <= wasHash {
+		return first, nil
+	}
+
+	cutRows(txn, first)
+	return first, v.Ledger().Prune(txn, firstHash, first)
+}
+
+// cutRows makes the rows and the records of sessions begin at an entry.
+func cutRows(txn *store.Txn, first int64) {
+	txn.Cut(numbered(keyRow, first))
+	txn.Cut(numbered(keyRecord, first))
+}
+
+// beginAt is [ledger.Begin] for all series of an empty machine.
+func (m *Machine) beginAt(firstHash int64, edge []ledger.Hash, first int64) error {
+	log, err := ledger.Begin(m.txn, firstHash, edge, first)
+	if err != nil {
+		return err
+	}
+
+	m.log = log
+	cutRows(m.txn, first)
+	m.proofIndex.forget(first)
+	return nil
+}
+
+// sweepSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
+// [View.SealFrom] that no later one is missing.
+func sweepSeals(first int64) pruneStep {
+	return func(v *View, txn *store.Txn) (bool, error) {
+		from, err1 := v.FirstSeal()
+		covering, err2 := v.SealCovering(first + 1)
+		stays := covering - 1
+		if err := errors.Join(err1, err2); err != nil || from >= stays {
+			return false, err
+		}
+
+		to := min(stays, from+pruneBatch)
+		for number := from; number < to; number++ {
+			txn.Delete(sealKey(number))
+			txn.Delete(certificateKey(number))
+		}
+		setFirstSeal(txn, to)
+		return to < stays, nil
+	}
+}
+
+// sweepIndex deletes the records with a prefix that name an entry before first. Each batch reads them anew, because
+// the id of an expired session may just have been opened again.
+func sweepIndex(prefix byte, first int64) pruneStep {
+	next := []byte{prefix}
+	return func(v *View, txn *store.Txn) (bool, error) {
+		seen := 0
+		err := v.snap.Scan(next, []byte{prefix + 1}, func(key, value []byte) error {
+			seen++
+			if seen > pruneBatch {
+				next = bytes.Clone(key)
+				return store.ErrEnough
+			}
+
+			index, err := entryIndex(value)
+			if err == nil && index < first {
+				txn.Delete(key)
+			}
+			return err
+		})
+		return seen > pruneBatch, err
+	}
+}
+
+// FirstSeal returns the number of the first seal that this replica has.
+func (v *View) FirstSeal() (int64, error) { return firstSeal(v.snap) }
+
+func firstSeal(g store.Getter) (int64, error) {
+	record, err := g.Get([]byte{keyFirstSeal})
+	if errors.Is(err, ErrNotFound) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, fmt.Errorf("read the number of the first seal: %w", err)
+	}
+	return entryIndex(record)
+}
+
+func setFirstSeal(txn *store.Txn, number int64) {
+	record := numbered(keyFirstSeal, number)
+	txn.Set(record[:1], record[1:])
+}
+
+// orPruned returns the error of reading a seal or its certificate, or [ErrPruned] if that is why it was not found.
+func orPruned(g store.Getter, number int64, readErr error) error {
+	if !errors.Is(readErr, ErrNotFound) {
+		return readErr
+	}
+
+	first, err := firstSeal(g)
+	if err != nil {
+		return err
+	}
+	if number < first {
+		return fmt.Errorf("seals begin at number %d: %w", first, ledger.Pruned(g))
+	}
+	return readErr
+}
