@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/recall"
 )
 
@@ -88,6 +89,7 @@ func (s *state) machineConfig() fsm.Config {
 		Own:           n.Document(),
 		Observer:      n.metrics.NewLayerTimer(),
 		StateVersions: n.cfg.StateVersions,
+		Archive:       backup.Dir(n.cfg.archiveFolder()).Archive(),
 	}
 }
 

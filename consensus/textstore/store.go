@@ -10,7 +10,6 @@
 package textstore
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -297,15 +296,9 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 		}
 	}
 
-	// The last group may have brought too much. Cut after the entry that reaches bytesMax.
-	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
-	for i := range records {
-		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
-			return records[:i], records[i].Entry, nil
-		}
-		bytesMax -= int64(len(records[i].Text.Text))
-	}
-	return records, max(next, first), nil
+	// The last group may have brought too much.
+	records, next = firstBytes(records, max(next, first), bytesMax)
+	return records, next, nil
 }
 
 // Missing returns the records of a block that the store lacks, each once. It leaves out erased and damaged ones.

@@ -116,7 +116,8 @@ type Activity struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // the `before` of the next page; 0 on the last
 
-	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the newest entries
+	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
 
 // IndexLag says how old an answer from a node's index is.

@@ -150,7 +150,8 @@ type Entries struct {
 	// the `before` of the next page, or its `from` if the oldest come first; 0 on the last
 	Next int64 `json:"next,omitempty"`
 
-	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the newest entries
+	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
 
 // The values of [EntryQuery.Outcome].
@@ -194,10 +195,15 @@ type ActiveSession struct {
 	Denied int64        `json:"denied"` // number of denied steps
 	Newest int64        `json:"newest"` // index of its newest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
+
+	// it had no step for limits.history_days, so it has no tips, and the rest comes from the entries that the node keeps
+	Expired bool `json:"expired,omitempty"`
 }
 
 // ActiveSessions is one page of sessions, those with the newest entries first.
 type ActiveSessions struct {
 	Sessions []ActiveSession `json:"sessions"`
 	Next     int64           `json:"next,omitempty"` // the `before` of the next page; 0 on the last
+
+	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }

@@ -51,7 +51,23 @@ type Certificate struct {
 type Certificates struct {
 	Certificates []Certificate `json:"certificates"`
 	Next         *int64        `json:"next,omitempty"` // the `after` of the next page; nil on the last
+
+	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
+
+// Snapshot is a file with the certified state of a ledger.
+type Snapshot struct {
+	Size  int64 `json:"size"`  // number of entries after which the ledger had this state
+	Bytes int64 `json:"bytes"` // length of the file
+}
+
+// Snapshots are those that a node has of its region's ledger, oldest first.
+type Snapshots struct {
+	Snapshots []Snapshot `json:"snapshots"`
+}
+
+// SnapshotPartBytes is the most bytes of a snapshot in one answer.
+const SnapshotPartBytes = 4 << 20
 
 // inclusionPathMax is enough for a tree of 2^62 leaves.
 const inclusionPathMax = 62

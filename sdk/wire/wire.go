@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -30,6 +31,8 @@ const (
 const (
 	HeaderApplied   = "X-Bizra-Applied" // number of ledger entries that the answer is based on
 	HeaderRequestID = "X-Request-Id"
+	// HeaderFirstEntry is the index of the first entry that the node keeps. Its lists begin there. It is left out if 0.
+	HeaderFirstEntry = "X-Bizra-First-Entry"
 )
 
 // Limits of the HTTP API.
@@ -74,6 +77,10 @@ type (
 // ErrNotFound indicates something that the region does not know.
 var ErrNotFound = errors.New("not found")
 
+// ErrPruned indicates something that was recorded, and that the node has deleted since. The region's archive may have
+// it. It does not match [ErrNotFound].
+var ErrPruned = store.ErrPruned
+
 // Problem is an error of the HTTP API: a problem document (RFC 9457).
 type Problem struct {
 	Type     string    `json:"type"`
@@ -88,6 +95,8 @@ type Problem struct {
 	// ChildDocument comes with status 403 if the parent does not know the key of a child. It is the version of the
 	// child's document that the parent has.
 	ChildDocument int64 `json:"child_document,omitempty"`
+	// with status 410: the node has pruned the entries before this one; with 404: it has not searched them
+	FirstEntry int64 `json:"first_entry,omitempty"`
 }
 
 // Error returns the problem in one line.
@@ -99,8 +108,11 @@ func (p *Problem) Error() string {
 	return text
 }
 
-// Is reports a match with [ErrNotFound] for status 404.
+// Is reports a match with [ErrNotFound] for status 404, and with [ErrPruned] for 410.
 func (p *Problem) Is(target error) bool {
+	if p.Status == http.StatusGone {
+		return target == ErrPruned
+	}
 	return target == ErrNotFound && p.Status == http.StatusNotFound
 }
 
@@ -233,6 +245,8 @@ type History struct {
 	Session string `json:"session"`
 	Nodes   []Node `json:"nodes"`
 	Next    *int64 `json:"next,omitempty"` // the `from` of the next page; nil on the last
+
+	FirstEntry int64 `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
 
 // Agent is a registered agent.

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -159,51 +158,6 @@ func (d Dir) DocumentPath(doc *federation.Document) string {
 }
 
 func documentFile(digest [32]byte) string { return fmt.Sprintf("%x%s", digest, jsonExtension) }
-
-// Tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it. No token is needed.
-func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) {
-	path := torchwood.TilePath(t)
-	data, err := d.read(filepath.FromSlash(path))
-	if !errors.Is(err, client.ErrNotFound) || t.W == torchwood.TileWidth {
-		return data, err
-	}
-
-	wide := t
-	whole := []byte(nil)
-	for wide.W++; whole == nil && wide.W <= torchwood.TileWidth; wide.W++ {
-		whole, _ = d.read(filepath.FromSlash(torchwood.TilePath(wide)))
-	}
-
-	if whole == nil {
-		return nil, err
-	}
-	if t.L >= 0 {
-		return whole[:min(len(whole), t.W*tlog.HashSize)], nil
-	}
-
-	rest := whole
-	for range t.W {
-		if _, rest, err = torchwood.ReadTileEntry(rest); err != nil {
-			return nil, fmt.Errorf("%s of the backup is damaged: %w", path, err)
-		}
-	}
-
-	return whole[:len(whole)-len(rest)], nil
-}
-
-// putTile writes a tile that was checked, unless it is there. A full tile replaces the partial ones.
-func (d Dir) putTile(t tlog.Tile, data []byte) error {
-	path := d.path(filepath.FromSlash(torchwood.TilePath(t)))
-	if there, err := d.read(torchwood.TilePath(t)); err != nil || !bytes.Equal(there, data) {
-		if err := put(path, data); err != nil {
-			return err
-		}
-	}
-	if t.W < torchwood.TileWidth {
-		return nil
-	}
-	return os.RemoveAll(path + ".p")
-}
 
 // put replaces a file durably, and makes its directory.
 func put(path string, data []byte) error {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"filippo.io/torchwood"
@@ -193,9 +192,7 @@ func (r *run) appendText(block []byte, t *client.EntryText) ([]byte, error) {
 	}
 
 	text := detached.Text{Text: t.Text}
-	belongs := e.Envelope != nil && pci.DecodeHex(text.Salt[:], t.Salt)
-	isOfText := func(d detached.Digest) bool { return d.SHA256 == text.Sum() }
-	if !belongs || !slices.ContainsFunc(detached.In(e.Envelope.Payload.Data), isOfText) {
+	if !pci.DecodeHex(text.Salt[:], t.Salt) || !signs(e, &text) {
 		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
 			audit.ErrNotValid, t.Index)
 	}

@@ -76,8 +76,9 @@ func number[T int | int64](n T) string {
 	return strconv.FormatInt(int64(n), 10)
 }
 
-// Receipt returns the receipt of a proof. The id is the digest of the envelope or its envelope_id.
-// The error matches [ErrNotFound] if the ledger has no entry for the proof.
+// Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
+// entry. The error matches [ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned entry in
+// the node's archive, or else gives [ErrPruned].
 func (c *Client) Receipt(ctx context.Context, id string) (*Receipt, error) {
 	r, err := get[Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {
@@ -248,6 +249,18 @@ func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 		r.bytesMax = entryBundleBytesMax
 	}
 	return c.raw(ctx, "read "+r.path[1:], r, "")
+}
+
+// Snapshots lists the node's snapshots of the region's state. The token is the same as for [Client.Tile].
+func (c *Client) Snapshots(ctx context.Context, token string) (*Snapshots, error) {
+	return read[Snapshots](ctx, c, "list the snapshots", request{path: "/v1/snapshots", token: token})
+}
+
+// SnapshotPart returns bytes of a snapshot from an offset on, and none at its end. The error matches [ErrNotFound] if
+// the node has no snapshot of that size.
+func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
+	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", number(offset)), token: token}
+	return c.raw(ctx, fmt.Sprint("read the snapshot of ", size, " entries"), req, "")
 }
 
 // ReportBackup tells the node that a backup is up to date, for its metrics. The token is the same as for [Client.Tile].

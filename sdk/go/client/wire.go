@@ -107,6 +107,8 @@ type (
 	Sent               = wire.Sent
 	Session            = wire.Session
 	Sessions           = wire.Sessions
+	Snapshot           = wire.Snapshot
+	Snapshots          = wire.Snapshots
 	AgentStatus        = wire.AgentStatus
 	StateVersionStatus = wire.StateVersionStatus
 	Status             = wire.Status
@@ -200,6 +202,10 @@ const (
 
 // ErrNotFound indicates something that the region does not know.
 var ErrNotFound = wire.ErrNotFound
+
+// ErrPruned indicates something that was recorded, and that the node has deleted since. The [*Problem] has the first
+// entry that it keeps.
+var ErrPruned = wire.ErrPruned
 
 // CallDecisions is [wire.CallDecisions].
 func CallDecisions() []string { return wire.CallDecisions() }

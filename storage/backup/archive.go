@@ -1,0 +1,228 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sdk/go/audit"
+)
+
+// Limits of the texts that are compared at a time.
+const (
+	comparedEntriesMax = 16 << 10
+	comparedBytesMax   = 8 << 20
+)
+
+// Texts reads a voter's texts, as [textstore.Store.From] does.
+type Texts func(first, last, bytesMax int64) (records []textstore.Record, next int64, err error)
+
+// Covers returns how far a node may prune, because the backup has all that it takes to prove the entries from an index
+// on: the entries, their hashes, documents and texts, and a certificate of the node's ledger. It reads each of them.
+//
+// The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. texts is nil
+// for a node that has none.
+func (d Dir) Covers(ctx context.Context, view *fsm.View, texts Texts, from, to int64) (reached int64, why error) {
+	from = wholeTiles(from)
+	to = wholeTiles(to)
+	if from >= to {
+		return to, nil
+	}
+
+	certified, err := d.newest(ctx)
+	if err != nil {
+		return from, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
+	}
+	if err := d.checkSameLedger(ctx, view, certified); err != nil {
+		return from, err
+	}
+
+	reached, err = d.coversEntries(ctx, certified, from, min(to, wholeTiles(certified.Size)))
+	if texts != nil {
+		var lacking error
+		reached, lacking = d.coversTexts(ctx, texts, from, reached)
+		err = cmp.Or(lacking, err)
+	}
+
+	switch {
+	case ctx.Err() != nil:
+		return reached, context.Cause(ctx)
+	case err != nil:
+		// The ledger is sound, so the error must not say or match that it is not valid.
+		cause := strings.TrimPrefix(err.Error(), audit.ErrNotValid.Error()+": ")
+		return reached, fmt.Errorf("the archive needs a repair (%s): run `bizra ledger backup --all --out %s` with "+
+			"this node", cause, d)
+	case reached < to:
+		return reached, fmt.Errorf("the archive has only %d entries: run `bizra ledger backup --out %s`",
+			certified.Size, d)
+	}
+	return reached, nil
+}
+
+func wholeTiles(index int64) int64 { return index - index%torchwood.TileWidth }
+
+// checkSameLedger checks that the backup's certificate is valid, and that its root is one of the node's ledger.
+func (d Dir) checkSameLedger(ctx context.Context, view *fsm.View, certified *checkpoint.Checkpoint) error {
+	root, err := view.Ledger().Root(certified.Size)
+	if err != nil {
+		return fmt.Errorf("this node cannot compare its ledger with the %d entries of the archive %s: %w",
+			certified.Size, d, err)
+	}
+	if root != certified.Root {
+		return fmt.Errorf("the archive %s has another ledger, of %s: check --archive", d, certified.Origin)
+	}
+
+	doc, err1 := d.Document(ctx)
+	note, err2 := d.Checkpoint(ctx)
+	if err = cmp.Or(err1, err2); err == nil {
+		_, err1 = view.DocumentText(doc.Digest()) // anybody can sign under a document of their own
+		_, _, _, err2 = certificate.WithoutWitnesses(note, doc)
+		err = cmp.Or(err1, err2)
+	}
+	if err != nil {
+		return fmt.Errorf("the archive's certificate cannot be verified (%w): run `bizra ledger backup --all --out %s`",
+			err, d)
+	}
+	return nil
+}
+
+// coversEntries checks tiles of entries against the certified root. That reads all tiles of hashes above them too.
+func (d Dir) coversEntries(ctx context.Context, certified *checkpoint.Checkpoint, from, to int64) (int64, error) {
+	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: certified.Size, Hash: certified.Root})
+	for ; from < to && ctx.Err() == nil; from += torchwood.TileWidth {
+		_, entries, err := tiles.Entries(from / torchwood.TileWidth)
+		if err != nil {
+			return from, err
+		}
+
+		for i, entry := range entries {
+			if err := d.checkNamedDocument(ctx, from+int64(i), entry); err != nil {
+				return from, err
+			}
+		}
+	}
+	return from, nil
+}
+
+// checkNamedDocument checks the document without which an entry cannot be executed again, if there is one.
+func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) error {
+	if !mayNameDocument(index, text) {
+		return nil
+	}
+
+	entry, err := audit.ParseEntry(text)
+	if err != nil {
+		return err
+	}
+	digest, named := entry.PutsInForce()
+	if !named {
+		digest, named = entry.NeedsDocument()
+	}
+	if !named {
+		return nil
+	}
+
+	document, err := d.DocumentText(ctx, hex.EncodeToString(digest[:]))
+	if err == nil && federation.DigestOf(document) != digest {
+		return fmt.Errorf("document %x is damaged", digest)
+	}
+	return err
+}
+
+// coversTexts checks that the backup has an intact copy of each text that the node has.
+func (d Dir) coversTexts(ctx context.Context, texts Texts, from, to int64) (int64, error) {
+	files, err := textstore.NewReader(d.Texts(), nil)
+	if err != nil {
+		return from, err
+	}
+
+	for from < to && ctx.Err() == nil {
+		copies, end, err := files.From(from, min(from+comparedEntriesMax, to)-1, comparedBytesMax)
+		if err != nil {
+			return wholeTiles(from), err
+		}
+		archived := map[textKey]bool{}
+		for i := range copies {
+			archived[textKey{copies[i].Entry, copies[i].Text.Sum()}] = true
+		}
+
+		own, next, err := texts(from, end-1, comparedBytesMax)
+		if err != nil {
+			return wholeTiles(from), err
+		}
+		for i := range own {
+			if entry := own[i].Entry; !archived[textKey{entry, own[i].Text.Sum()}] {
+				return wholeTiles(entry), fmt.Errorf("a text of entry %d is damaged or missing", entry)
+			}
+		}
+		from = next
+	}
+	return wholeTiles(from), nil
+}
+
+// Archive returns the backup as the archive of a node's views, or nil if d is "".
+func (d Dir) Archive() ledger.Archive {
+	if d == "" {
+		return nil
+	}
+	return archive{d}
+}
+
+type archive struct{ dir Dir }
+
+func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
+
+// PrunedTexts returns the texts of entries that a node has pruned, as [textstore.Store.From] does, but at most those of
+// one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no archive or
+// cannot read it, the error is a [*ledger.PrunedError].
+func (d Dir) PrunedTexts(
+	view ledger.View, erasures []fsm.Erasure, first, last, bytesMax int64,
+) (signed []textstore.Record, next int64, _ error) {
+	// The entries come first, so that an archive that is not mounted does not look like one without texts.
+	end := min(last+1, wholeTiles(first)+torchwood.TileWidth)
+	entries, err := view.Entries(first, end, math.MaxInt)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	files, err := textstore.NewReader(d.Texts(), erasures)
+	if err != nil {
+		return nil, 0, err
+	}
+	records, next, err := files.From(first, first+int64(len(entries))-1, bytesMax)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	for _, record := range records {
+		entry, err := fsm.ParseEntry(entries[record.Entry-first])
+		if err != nil {
+			return nil, 0, err
+		}
+		if signs(entry, &record.Text) {
+			signed = append(signed, record)
+		}
+	}
+	return signed, next, nil
+}
+
+// signs reports whether the proof of an entry has the digest of a text.
+func signs(entry *fsm.Entry, text *detached.Text) bool {
+	sum := text.Sum()
+	isOfText := func(d detached.Digest) bool { return d.SHA256 == sum }
+	return entry.Envelope != nil && slices.ContainsFunc(detached.In(entry.Envelope.Payload.Data), isOfText)
+}

@@ -1,0 +1,125 @@
+package backup
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// tileBytesMax is the size of a tile with the longest entries, each after its length.
+const tileBytesMax = torchwood.TileWidth * (2 + ledger.EntryBytesMax)
+
+// Tile returns a tile without compression, and without checking it against a root. No token is needed. The error
+// matches [client.ErrNotFound] for a missing file, and [audit.ErrNotValid] for one that cannot be decoded.
+func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return d.tile(t) }
+
+// tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it.
+func (d Dir) tile(t tlog.Tile) ([]byte, error) {
+	data, missing := d.readTile(t)
+	if !errors.Is(missing, client.ErrNotFound) || t.W == torchwood.TileWidth {
+		return data, missing
+	}
+
+	whole, err := d.readTile(d.wider(t))
+	if errors.Is(err, client.ErrNotFound) {
+		// A run may have replaced that one too, between the listing and the read.
+		whole, err = d.readTile(d.wider(t))
+	}
+
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		return nil, missing
+	case err != nil:
+		return nil, err
+	case t.L >= 0:
+		return whole[:min(len(whole), t.W*tlog.HashSize)], nil
+	}
+
+	rest := whole
+	for range t.W {
+		if _, rest, err = torchwood.ReadTileEntry(rest); err != nil {
+			return nil, d.damagedTile(t, err)
+		}
+	}
+	return whole[:len(whole)-len(rest)], nil
+}
+
+// wider returns the next wider partial tile in the directory, or else the full tile.
+func (d Dir) wider(t tlog.Tile) tlog.Tile {
+	found := t
+	found.W = torchwood.TileWidth
+
+	files, _ := os.ReadDir(d.tilePath(found) + ".p") // a full tile has no such folder
+	for _, file := range files {
+		if width, err := strconv.Atoi(file.Name()); err == nil && width > t.W {
+			found.W = min(found.W, width)
+		}
+	}
+	return found
+}
+
+func (d Dir) tilePath(t tlog.Tile) string { return d.path(torchwood.TilePath(t)) }
+
+func (d Dir) damagedTile(t tlog.Tile, why error) error {
+	return fmt.Errorf("%w: %s is damaged: %w", audit.ErrNotValid, d.tilePath(t), why)
+}
+
+// readTile reads the file of exactly this tile.
+func (d Dir) readTile(t tlog.Tile) ([]byte, error) {
+	data, err := d.read(torchwood.TilePath(t))
+	if err != nil || t.L >= 0 {
+		return data, err
+	}
+
+	plain, err := gzip.NewReader(bytes.NewReader(data))
+	if err == nil {
+		data, err = io.ReadAll(io.LimitReader(plain, tileBytesMax+1))
+	}
+	if len(data) > tileBytesMax {
+		err = fmt.Errorf("it has more than %d bytes", tileBytesMax)
+	}
+	if err != nil {
+		return nil, d.damagedTile(t, err)
+	}
+	return data, nil
+}
+
+// putTile writes a tile that was checked, unless it is there. A full tile replaces the partial ones.
+func (d Dir) putTile(t tlog.Tile, data []byte) error {
+	if there, err := d.readTile(t); err != nil || !bytes.Equal(there, data) {
+		if t.L < 0 {
+			data = Compress(data)
+		}
+		if err := put(d.tilePath(t), data); err != nil {
+			return err
+		}
+	}
+
+	if t.W < torchwood.TileWidth {
+		return nil
+	}
+	return os.RemoveAll(d.tilePath(t) + ".p")
+}
+
+// Compress returns a tile of entries with gzip, as a backup stores it and a node sends it.
+func Compress(tile []byte) []byte {
+	var packed bytes.Buffer
+	writer := gzip.NewWriter(&packed)
+
+	// Writing to memory cannot fail.
+	_, _ = writer.Write(tile)
+	_ = writer.Close()
+	return packed.Bytes()
+}
