@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -521,13 +522,13 @@ func (p *approval) ended(at moment) bool {
 type Approval struct {
 	Call        [32]byte
 	AgentID     string
-	Approver    string // agent_id of the signer
-	Rule        string // of a standing approval, which has no effects and does not expire
-	Effects     []effect.Effect
-	UntilMillis int64 // when it expires, by the leader's clock
-	Once        bool  // valid for one transition
-	Granted     int64 // index of the entry that granted it
-	Spent       int64 // index of the entry that used it up or ended it; 0 if none did
+	Approver    string          // agent_id of the signer
+	Rule        string          // of a standing approval, which has no effects and does not expire
+	Effects     []effect.Effect // nil if the entry that granted it is pruned
+	UntilMillis int64           // when it expires, by the leader's clock
+	Once        bool            // valid for one transition
+	Granted     int64           // index of the entry that granted it
+	Spent       int64           // index of the entry that used it up or ended it; 0 if none did
 }
 
 // Approvals lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
@@ -546,17 +547,21 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 	list := make([]Approval, 0, len(stored.List))
 	for i := range stored.List {
 		p := &stored.List[i]
-		e, err := v.proofEntry(p.Granted)
-		if err != nil {
-			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
+		shown := Approval{
+			Call: p.Call, AgentID: agentID, Approver: p.Approver, UntilMillis: p.UntilMillis,
+			Once: p.Once, Granted: p.Granted, Spent: p.Spent,
+		}
+		if p.standing() {
+			shown.Rule = p.Rules[0]
 		}
 
-		o := pci.ReadObject(e.Envelope.Payload.Data)
-		list = append(list, Approval{
-			Call: p.Call, AgentID: agentID, Approver: p.Approver,
-			Effects: effect.ReadList(o), UntilMillis: p.UntilMillis,
-			Rule: o.OptionalText("rule", constitution.NameBytesMax), Once: p.Once, Granted: p.Granted, Spent: p.Spent,
-		})
+		e, err := v.proofEntry(p.Granted)
+		if err == nil {
+			shown.Effects = effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
+		} else if !errors.Is(err, store.ErrPruned) {
+			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
+		}
+		list = append(list, shown)
 	}
 	return list, nil
 }

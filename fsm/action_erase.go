@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -83,7 +81,9 @@ func (m *Machine) eraseTexts(eval *evaluation) error {
 		if err != nil {
 			return err
 		}
-		if rec == nil {
+
+		// The texts of an expired session may still be stored, but the state no longer knows its id.
+		if rec == nil && m.head.History.Horizon == 0 {
 			return refuse(pci.RejectInvariantFailed, session.ReasonSessionUnknown)
 		}
 	}
@@ -98,7 +98,7 @@ func (m *Machine) eraseTexts(eval *evaluation) error {
 		}
 	}
 
-	return save(m.enc, m.scratch, numbered(keyErasure, m.log.Size()), &eval.act.erase)
+	return save(m.enc, m.scratch, indexedKey(stateErasure, m.log.Size()), &eval.act.erase)
 }
 
 // Erasures lists the erasures of the entries from an index on. Any goroutine may call it.
@@ -108,15 +108,14 @@ func (m *Machine) Erasures(from int64) (list []Erasure, err error) {
 		return nil, err
 	}
 
-	err = scan(context.Background(), v.snap, keyErasure, func(key, value []byte) error {
-		if len(key) != 9 {
-			return fmt.Errorf("record %q of an erasure has a key of %d bytes", key, len(key))
+	prefix, upper := stateRange(stateErasure)
+	err = v.snap.Scan(indexedKey(stateErasure, max(from, 0)), upper, func(key, value []byte) error {
+		index, err := entryIndex(key[len(prefix):])
+		if err != nil {
+			return err
 		}
 
-		e := Erasure{Index: int64(binary.BigEndian.Uint64(key[1:]))} //nolint:gosec // written from an int64
-		if e.Index < from {
-			return nil
-		}
+		e := Erasure{Index: index}
 		if err := m.enc.dec.Unmarshal(value, &e); err != nil {
 			return fmt.Errorf("decode the erasure of entry %d: %w", e.Index, err)
 		}

@@ -111,6 +111,9 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 		}
 	}
 
+	if err := m.countMemory(rec.Owner); err != nil {
+		return err
+	}
 	if err := m.judgeMemory(eval); err != nil {
 		return err
 	}
@@ -118,6 +121,19 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 		return err
 	}
 	return save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec)
+}
+
+// countMemory counts a new memory, or denies it if its owner has too many.
+func (m *Machine) countMemory(owner string) error {
+	var stored int64
+	key := stateKeyOf(stateMemoryCount, owner)
+	if _, err := load(m.enc, m.scratch, key, &stored); err != nil {
+		return err
+	}
+	if stored >= m.constitution.Limits.MemoriesPerOwner {
+		return refuse(pci.RejectInvariantFailed, reasonMemoriesFull)
+	}
+	return save(m.enc, m.scratch, key, stored+1)
 }
 
 // replaceMemory makes a new memory the next version of the one that it names.
@@ -195,5 +211,5 @@ func (m *Machine) forgetMemory(eval *evaluation) error {
 	if erased.Memories == nil {
 		return nil
 	}
-	return save(m.enc, m.scratch, numbered(keyErasure, m.log.Size()), &erased)
+	return save(m.enc, m.scratch, indexedKey(stateErasure, m.log.Size()), &erased)
 }

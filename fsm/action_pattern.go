@@ -101,12 +101,15 @@ func (m *Machine) reportPatterns(eval *evaluation) error {
 	return save(m.enc, m.scratch, key, &o)
 }
 
-// Reported returns the IDs of the patterns that a region of a child has reported last.
+// Reported returns the IDs of the patterns that a region of a child has reported last. A report before the horizon
+// does not count, so the child repeats it.
 func (v *View) Reported(child, region string) (ids []string, err error) {
 	var o offer
 	_, err = load(v.enc, v.snap, stateKeyOf(stateOffer, ChildAgent(child, region)), &o)
 	for _, x := range o.Patterns {
-		ids = append(ids, x.ID)
+		if x.Index >= v.Horizon() {
+			ids = append(ids, x.ID)
+		}
 	}
 	return ids, err
 }
@@ -177,7 +180,7 @@ func (v *View) candidates() (all []*candidate, err error) {
 				continue
 			}
 			item := o.Patterns[place]
-			if counted[report{o.Child, item.ID}] {
+			if item.Index < v.Horizon() || counted[report{o.Child, item.ID}] {
 				continue
 			}
 			counted[report{o.Child, item.ID}] = true

@@ -75,6 +75,9 @@ func (r *request) stateAt(at moment) outcome.RequestState {
 		return outcome.RequestRejected
 	case at.log >= r.DeadlineMillis:
 		return outcome.RequestExpired
+	case r.Entry < at.horizon:
+		// Approvers may no longer be able to read the call, so it has to ask again.
+		return requestGone
 	}
 	return outcome.RequestWaiting
 }

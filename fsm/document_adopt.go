@@ -178,7 +178,7 @@ func (m *Machine) putInForce(logTime int64) error {
 	if next == nil {
 		return nil
 	}
-	if err := m.forgetLocks(next); err != nil {
+	if err := errors.Join(m.forgetLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
 		return err
 	}
 
@@ -195,7 +195,7 @@ func (m *Machine) putInForce(logTime int64) error {
 
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
 	before := m.region
-	if err := errors.Join(m.adopt(next), m.loadNonces()); err != nil {
+	if err := errors.Join(m.adopt(next), m.loadNonces(), m.loadFloor()); err != nil {
 		return err
 	}
 	if err := m.adoptGrants(before); err != nil {

@@ -276,8 +276,7 @@ func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err 
 		return false, err
 	}
 
-	ownLedger := ledger.View{Reader: appended{m.st, m.txn}}
-	if stays, err := continues(m.cfg.Region, m.doc, next, ownLedger); err != nil || !stays {
+	if stays, err := m.continuesUnder(next); err != nil || !stays {
 		return false, err
 	}
 	if err := m.checkLineage(next); err != nil {
@@ -290,6 +289,16 @@ func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err 
 	m.txn.Set(documentKey(s.Digest), next.Canonical())
 	m.adopting = next
 	return true, m.putInForce(logTime)
+}
+
+// continuesUnder is [View.Continues] for execution.
+func (m *Machine) continuesUnder(next *federation.Document) (bool, error) {
+	// Not every replica can compute a root before the horizon. The leader has checked it before it proposed the step.
+	region, listed := next.Region(m.cfg.Region)
+	if listed && region.Keeps.Entries > 0 && region.Keeps.Entries < m.head.History.Horizon {
+		return true, nil
+	}
+	return continues(m.cfg.Region, m.doc, next, ledger.View{Reader: appended{m.st, m.txn}})
 }
 
 // report records the region's lock report, once under each document. The step must have the report's digest and the

@@ -171,7 +171,7 @@ func compare(ctx context.Context, disk store.Reader, folded store.Getter, again 
 
 	for _, prefix := range []byte{
 		keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
-		keyErasure, prefixtree.KeyPrefix,
+		prefixtree.KeyPrefix,
 	} {
 		// Either store may have a key that the other lacks.
 		if err := scan(ctx, disk, prefix, same); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The ledger is never truncated, so the constitution limits how much each agent may add to it. A quota limits the
+// The archive only grows, so the constitution limits how much each agent may add to a ledger. A quota limits the
 // number of entries and their bytes, including session records and texts beside them, for each minute and each day of
 // log time. Agents that registered themselves share one quota, and so do the agents of one invitation. Otherwise a
 // client could get more by making more keys.

@@ -37,7 +37,7 @@ func (m *Machine) loadNonces() error {
 
 	// Find the first entry within the window. Log time never goes back, so a binary search will do.
 	var failed error
-	first := max(0, es.size-noncesMax)
+	first := max(es.first, es.size-noncesMax)
 	first += int64(sort.Search(int(es.size-first), func(i int) bool {
 		r, err := readRow(es, first+int64(i))
 		if err != nil {
@@ -47,7 +47,7 @@ func (m *Machine) loadNonces() error {
 	}))
 
 	since := int64(math.MinInt64)
-	if first > 0 {
+	if first > es.first {
 		before, err := readRow(es, first-1)
 		if err != nil {
 			return err
@@ -93,7 +93,7 @@ func (n *nonces) find(name uint64) (index int64, found bool) {
 	return index, found
 }
 
-// unseen returns true only if the proof is certainly not in the ledger. It does not read the store.
+// unseen returns true only if the proof is certainly not in the ledger since the horizon. It reads no record.
 //
 // If the proof were in the ledger, its nonce would be in memory: the proof's timestamp was close enough to the leader's
 // clock then, and is now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do
@@ -114,7 +114,7 @@ func (m *Machine) checkReplay(eval *evaluation) error {
 	}
 
 	index, found := m.nonces.find(hashedFingerprint(eval.env.Nonce[:]))
-	if !found || m.log.Size()-index > noncesMax {
+	if !found || index < m.head.History.Horizon || m.log.Size()-index > noncesMax {
 		return nil
 	}
 

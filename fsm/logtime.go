@@ -14,16 +14,19 @@ const quietMillisMax = 14 * 24 * 3_600_000
 
 // moment is a point in time by log time and by the leader's clock, in Unix milliseconds. Log time is never behind the
 // clock.
-type moment struct{ log, clock int64 }
+type moment struct {
+	log, clock int64
+	horizon    int64 // index of an entry
+}
 
 // at returns the moment of the next entry, given the leader's clock.
 func (h *head) at(clock int64) moment {
 	if clock >= h.TimeMillis {
-		return moment{clock, clock}
+		return moment{clock, clock, h.History.Horizon}
 	}
 	// Halving the difference would lose half a millisecond with every entry.
 	passed := clock/2 - (h.TimeMillis-h.AheadMillis)/2
-	return moment{h.TimeMillis + min(max(passed, 0), quietMillisMax/2), clock}
+	return moment{h.TimeMillis + min(max(passed, 0), quietMillisMax/2), clock, h.History.Horizon}
 }
 
 // clockAt returns what the leader's clock will show at a later log time.

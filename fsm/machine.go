@@ -199,7 +199,7 @@ func (m *Machine) reload() (err error) {
 
 	m.headWritten = m.head
 	m.nonces = newNonces(0, math.MinInt64)
-	if m.activity, err = loadActivity(m.st); err != nil {
+	if m.activity, err = loadActivity(m.st, m.head.History.Horizon); err != nil {
 		return err
 	}
 

@@ -112,7 +112,10 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	if err != nil {
 		return rec, err
 	}
-	return rec, m.countUsage(eval)
+	if err := m.countUsage(eval); err != nil {
+		return rec, err
+	}
+	return rec, m.age(&entry)
 }
 
 // admitAndCatchUp runs all gates whose denials make no entry. On the way, it appends the entries that are due before
@@ -337,6 +340,9 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return err
 	}
 	if err := env.CheckTime(eval.at.clock, m.limits); err != nil {
+		return err
+	}
+	if err := m.checkFloor(env); err != nil {
 		return err
 	}
 	if err := m.checkReplay(eval); err != nil {
@@ -564,6 +570,9 @@ func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
 	m.written = e.AppendCanonical(m.written[:0])
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", e.Index, err)
+	}
+	if e.lasting() {
+		m.txn.Set(keptKey(e.Index), m.written)
 	}
 
 	r := rowOf(e)

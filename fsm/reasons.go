@@ -63,6 +63,7 @@ const (
 	reasonMemoryGone     = "memory-gone"
 	reasonMemoryVersions = "memory-history-full"
 	reasonMemoryOwner    = "memory-of-another-owner"
+	reasonMemoriesFull   = "memory-limit-reached"
 
 	reasonChildExists        = "child-exists"
 	ReasonChildUnknown       = "child-unknown"
@@ -179,6 +180,8 @@ var sentences = map[string]string{
 		memory.VersionsMax),
 	reasonMemoryOwner: "Only its author, an agent of the author's owner or an operator can forget a memory; " +
 		"ask one of them.",
+	reasonMemoriesFull: "The agent's owner has stored as many memories as it may, counting forgotten ones; " +
+		"an operator can raise limits.memories_per_owner in the constitution.",
 	reasonMemoryTeam: "Only members of a team can store its memories; " +
 		"an operator adds the agent with `bizra agent teams AGENT TEAM`.",
 	reasonRulesChanged: "The region's rules or the federation document have changed since this was signed; " +
@@ -232,8 +235,9 @@ var sentences = map[string]string{
 		"wait for a newer certificate.",
 	ReasonAnchorNotExtending: "data.proof does not show that the ledger extends the last anchor. " +
 		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
-	session.ReasonSessionExists:  "A session with this id exists; choose another id, or continue from its head.",
-	session.ReasonSessionUnknown: "No session with this id exists here; open it first with session.open.",
+	session.ReasonSessionExists: "A session with this id exists; choose another id, or continue from its head.",
+	session.ReasonSessionUnknown: "No session with this id exists here, or it was idle for limits.history_days; " +
+		"open it first with session.open.",
 	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step came first or the " +
 		"step before it was not accepted; read the session's tips and sign again.",
 	session.ReasonOtherDocument: "payload.state_hash of session.open is not the digest of the federation document " +
@@ -249,7 +253,8 @@ var sentences = map[string]string{
 	session.ReasonHeadNotATip:   "A head of the merge is not a tip of the session.",
 	session.ReasonStateNotAHead: "payload.state_hash must be one of the heads that are merged.",
 	session.ReasonNoAncestor: fmt.Sprintf(
-		"data.ancestor is not an ancestor of the tip within the session's last %d steps.", rollbackStepsMax),
+		"data.ancestor is not an ancestor of the tip within the session's last %d steps and limits.history_days.",
+		rollbackStepsMax),
 }
 
 // sentence explains a reason and says what to do. It returns "" for an unknown reason.

@@ -43,7 +43,7 @@ func (s *sealed) keep(v *View, seal *Seal) error {
 		view: v,
 		uses: 1,
 		activity: sync.OnceValues(func() (*activity, error) {
-			a, err := loadActivity(v.snap)
+			a, err := loadActivity(v.snap, v.Horizon())
 			if err == nil {
 				// Compute the tree now, so that concurrent readers only read it.
 				a.root()
@@ -224,7 +224,7 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 			ErrDiverged, sessionID, p.Index)
 	}
 
-	p.Chunk = a.chunks[p.Index/chunkEntries].bits
+	p.Chunk = a.chunks[a.chunkOf(p.Index)].bits
 	p.Path = a.path(p.Index)
 	p.Root = a.root()
 	if p.Rest, err = prefixtree.Root(at.view.snap); err != nil {

@@ -24,7 +24,6 @@ const (
 	keySeal     = 'Z' // ‖ number: seal
 	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
 	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
-	keyErasure  = 'J' // ‖ index: the texts that this entry erased
 	keyMeta     = 'M' // applied Raft index, and counters; not a function of the ledger
 
 	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every
@@ -55,6 +54,13 @@ const (
 	stateHolder   = "market/holder/"  // ‖ owner
 	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
+	stateSpan    = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
+	stateFloor   = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
+	stateExpired = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
+	stateKept    = "kept/"    // ‖ index: an entry that is needed for ever
+	stateErasure = "erasure/" // ‖ index: the texts that this entry erased
+	stateSweep   = "sweep"    // key at which [Machine.sweep] continues
+
 	stateRegionRules = "region-rules"
 	stateCounted     = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
 
@@ -66,8 +72,9 @@ const (
 	stateGrantOpen  = "access/open/"  // ‖ key of its parent, or zeros ‖ "/" ‖ key of an open grant: when it expires
 	stateGrantUsage = "access/usage/" // ‖ key of an invitation: the quota that its agents share
 
-	stateMemory     = "memory/"      // ‖ id, in hexadecimal
-	stateMemoryText = "memory-text/" // ‖ digest of a text ‖ agent_id: id of the memory, until it is forgotten
+	stateMemory      = "memory/"       // ‖ id, in hexadecimal
+	stateMemoryText  = "memory-text/"  // ‖ digest of a text ‖ agent_id: id of the memory, until it is forgotten
+	stateMemoryCount = "memory-count/" // ‖ owner: how many memories it has stored
 
 	stateChildren      = "children"        // number of children that are not removed
 	stateChild         = "child/"          // ‖ name
@@ -110,6 +117,7 @@ type head struct {
 	TimestampWindowMillis int64
 	SelfRegistered        usage // quota that all self-registered agents share
 	Access                accessHead
+	History               history
 }
 
 // Agent is the registry's record of an agent.

@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"encoding/binary"
+	"bytes"
 	"fmt"
 	"math/bits"
 	"slices"
@@ -20,8 +20,9 @@ const chunkEntries = 8 * ChunkBytes
 // activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that
 // changed its session. The entry has the hash of the session's record, so the map and the ledger together commit to the
 // state of every session. A step costs one set bit and one cleared bit, however many sessions there are. The root of
-// the map is that of an RFC 6962 tree over its chunks.
+// the map is that of an RFC 6962 tree over its chunks. The bits before the horizon are zero.
 type activity struct {
+	first   int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
 	chunks  []activityChunk
 	hashes  [][]ledger.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
 	stale   []int           // chunks that changed since hashes were computed
@@ -33,11 +34,12 @@ type activityChunk struct {
 	stale, unsaved bool
 }
 
-func loadActivity(r store.Reader) (*activity, error) {
-	a := &activity{}
+func loadActivity(r store.Reader, horizon int64) (*activity, error) {
+	a := &activity{first: int(horizon / chunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
-		if len(key) != 1+8 || binary.BigEndian.Uint64(key[1:]) != uint64(len(a.chunks)) || len(value) != ChunkBytes {
-			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, len(a.chunks))
+		number := int64(a.first + len(a.chunks))
+		if !bytes.Equal(key, numbered(keyActivity, number)) || len(value) != ChunkBytes {
+			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, number)
 		}
 		a.stale = append(a.stale, len(a.chunks))
 		a.chunks = append(a.chunks, activityChunk{bits: [ChunkBytes]byte(value), stale: true})
@@ -46,9 +48,32 @@ func loadActivity(r store.Reader) (*activity, error) {
 	return a, err
 }
 
+// chunkOf returns the place in chunks of an entry's bit. It is negative if that chunk is no longer stored.
+func (a *activity) chunkOf(index int64) int { return int(index/chunkEntries) - a.first }
+
+// forget clears all bits before the horizon, and drops the chunks before its own.
+func (a *activity) forget(t *store.Txn, horizon int64) {
+	if dropped := a.chunkOf(horizon); dropped > 0 {
+		a.save(t)
+		for at := range dropped {
+			t.Delete(numbered(keyActivity, int64(a.first+at)))
+		}
+
+		*a = activity{first: a.first + dropped, chunks: a.chunks[dropped:]}
+		for at := range a.chunks {
+			a.chunks[at].stale = true
+			a.stale = append(a.stale, at)
+		}
+	}
+
+	for index := horizon - horizon%chunkEntries; index < horizon; index++ {
+		a.set(index, false)
+	}
+}
+
 // set sets or clears the bit of an entry.
 func (a *activity) set(index int64, active bool) {
-	at := int(index / chunkEntries)
+	at := a.chunkOf(index)
 	for len(a.chunks) <= at {
 		a.touch(len(a.chunks))
 	}
@@ -63,8 +88,8 @@ func (a *activity) set(index int64, active bool) {
 }
 
 func (a *activity) active(index int64) bool {
-	at := index / chunkEntries
-	return at < int64(len(a.chunks)) && bitOf(&a.chunks[at].bits, index)
+	at := a.chunkOf(index)
+	return at >= 0 && at < len(a.chunks) && bitOf(&a.chunks[at].bits, index)
 }
 
 func bitOf(chunk *[ChunkBytes]byte, index int64) bool {
@@ -92,7 +117,7 @@ func (a *activity) save(t *store.Txn) {
 	for _, at := range a.unsaved {
 		c := &a.chunks[at]
 		c.unsaved = false
-		t.Set(numbered(keyActivity, int64(at)), c.bits[:])
+		t.Set(numbered(keyActivity, int64(a.first+at)), c.bits[:])
 	}
 	a.unsaved = a.unsaved[:0]
 }
@@ -109,16 +134,20 @@ func (a *activity) root() ledger.Hash {
 	// Go up from the leaves, and compute only the nodes above a changed chunk.
 	slices.Sort(a.stale)
 	changed := a.stale
-	width := len(a.chunks)
+	for i := range changed {
+		changed[i] += a.first
+	}
+
+	width := a.first + len(a.chunks)
 	for level := 0; ; level++ {
 		if level == len(a.hashes) {
 			a.hashes = append(a.hashes, nil)
 		}
 
-		missing := width - len(a.hashes[level])
+		missing := width - a.width(level)
 		a.hashes[level] = append(a.hashes[level], make([]ledger.Hash, missing)...)
 		for _, i := range changed {
-			a.hashes[level][i] = a.hashAt(level, i)
+			a.hashes[level][i-(a.first>>level)] = a.hashAt(level, i)
 		}
 
 		if width == 1 {
@@ -140,22 +169,40 @@ func (a *activity) root() ledger.Hash {
 // hashAt computes a node of the tree from the level below.
 func (a *activity) hashAt(level, i int) ledger.Hash {
 	if level == 0 {
-		a.chunks[i].stale = false
-		return tlog.RecordHash(a.chunks[i].bits[:])
+		chunk := &a.chunks[i-a.first]
+		chunk.stale = false
+		return tlog.RecordHash(chunk.bits[:])
 	}
-	below := a.hashes[level-1]
-	if 2*i+1 == len(below) {
-		return below[2*i]
+
+	left := a.node(level-1, 2*i)
+	if 2*i+1 == a.width(level-1) {
+		return left
 	}
-	return tlog.NodeHash(below[2*i], below[2*i+1])
+	return tlog.NodeHash(left, a.node(level-1, 2*i+1))
+}
+
+// width returns the number of nodes on a level, including those that are not stored.
+func (a *activity) width(level int) int { return (a.first >> level) + len(a.hashes[level]) }
+
+// node returns a node of the tree. Those that are not stored cover only zeros.
+func (a *activity) node(level, i int) ledger.Hash {
+	if at := i - (a.first >> level); at >= 0 {
+		return a.hashes[level][at]
+	}
+
+	zeros := tlog.RecordHash(make([]byte, ChunkBytes))
+	for range level {
+		zeros = tlog.NodeHash(zeros, zeros)
+	}
+	return zeros
 }
 
 // path returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
 func (a *activity) path(index int64) (path []ledger.Hash) {
 	i := int(index / chunkEntries)
-	for _, hashes := range a.hashes[:len(a.hashes)-1] {
-		if sibling := i ^ 1; sibling < len(hashes) {
-			path = append(path, hashes[sibling])
+	for level := range len(a.hashes) - 1 {
+		if sibling := i ^ 1; sibling < a.width(level) {
+			path = append(path, a.node(level, sibling))
 		}
 		i /= 2
 	}

@@ -75,7 +75,7 @@ func TestActivity(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			again, err := loadActivity(st)
+			again, err := loadActivity(st, 0)
 			if err != nil || again.root() != root || again.count() != a.count() {
 				t.Fatalf("stored and read again it has %d bits: %v", again.count(), err)
 			}

@@ -28,8 +28,8 @@ func stepKey(id string, number uint64) []byte {
 }
 
 // loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such
-// session.
-func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, index int64, err error) {
+// session, or if it has expired.
+func loadSession(e encoding, g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, 0, nil
@@ -39,6 +39,9 @@ func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, ind
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("look up session %q: %w", id, err)
+	}
+	if index < horizon {
+		return nil, 0, nil
 	}
 
 	rec = new(sessionRecord)
@@ -62,10 +65,11 @@ func newSessionCache() generations[cachedSession] {
 
 // session is [loadSession] with the machine's cache. Remove a session from the cache before you change its record.
 func (m *Machine) session(id string) (rec *sessionRecord, index int64, err error) {
-	if cached, ok := m.sessions.get([]byte(id)); ok {
+	horizon := m.head.History.Horizon
+	if cached, ok := m.sessions.get([]byte(id)); ok && cached.index >= horizon {
 		return cached.record, cached.index, nil
 	}
-	return loadSession(m.enc, m.txn, id)
+	return loadSession(m.enc, m.txn, id, horizon)
 }
 
 func entryIndex(b []byte) (int64, error) {
@@ -180,7 +184,7 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 	merged := map[shortHead]bool{}
 	es := m.entries()
 	index := eval.newest
-	for looked := 0; looked < rollbackStepsMax; looked++ {
+	for looked := 0; looked < rollbackStepsMax && index >= es.first; looked++ {
 		r, err := readRow(es, index)
 		if err != nil {
 			return 0, err
@@ -251,20 +255,34 @@ func (v *View) Session(id string) (*SessionState, error) {
 }
 
 func (v *View) session(id string) (*sessionRecord, int64, error) {
-	r, index, err := loadSession(v.enc, v.snap, id)
+	r, index, err := loadSession(v.enc, v.snap, id, v.Horizon())
 	if err == nil && r == nil {
 		err = fmt.Errorf("session %q: %w", id, ErrNotFound)
 	}
 	return r, index, err
 }
 
+// LastEntryOf returns the index of the newest entry that changed a session, or [ErrNotFound]. It also finds an expired
+// session, until this node has pruned it.
+func (v *View) LastEntryOf(sessionID string) (int64, error) {
+	value, err := v.snap.Get(sessionKey(sessionID))
+	if err != nil {
+		return 0, fmt.Errorf("session %q: %w", sessionID, err)
+	}
+	return entryIndex(value)
+}
+
 // Sessions lists sessions whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
 func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 	sessions := make([]SessionState, 0, min(countMax, PageMax))
-	err := v.snap.Scan(append(sessionKey(after), 0), []byte{keySession + 1}, func(key, _ []byte) error {
+	err := v.snap.Scan(append(sessionKey(after), 0), []byte{keySession + 1}, func(key, value []byte) error {
 		if len(sessions) >= min(countMax, PageMax) {
 			return store.ErrEnough
 		}
+		if index, err := entryIndex(value); err != nil || index < v.Horizon() {
+			return err
+		}
+
 		s, err := v.Session(string(key[1:]))
 		if err == nil {
 			sessions = append(sessions, *s)
@@ -283,23 +301,28 @@ type Step struct {
 	Index  int64 // of the entry that made it
 }
 
-// History lists a session's nodes, beginning with number from. It returns at most countMax and [PageMax].
+// History lists a session's nodes, beginning with number from. It returns at most countMax and [PageMax]. If the
+// first ones are pruned, it begins later: see [Step.Number].
 func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	rec, index, err := v.session(id)
 	if err != nil {
 		return nil, err
 	}
 
-	from = max(from, 0)
+	es, err := v.entries()
+	if err != nil {
+		return nil, err
+	}
+	oldest, err := es.oldestStep(id, index, rec.Session.Nodes)
+	if err != nil {
+		return nil, fmt.Errorf("history of session %q: %w", id, err)
+	}
+
+	from = max(from, oldest)
 	nodes := int64(rec.Session.Nodes) //nolint:gosec // nodes are counted one by one
 	last := min(from+int64(min(countMax, PageMax)), nodes) - 1
 	if last < from {
 		return nil, nil
-	}
-
-	es, err := v.entries()
-	if err != nil {
-		return nil, err
 	}
 
 	// Rows link only backward. So begin at the first indexed node after the page, or else at the newest node.
@@ -314,6 +337,35 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	}
 
 	return es.walkBack(id, index, from, last)
+}
+
+// oldestStep returns the number of a session's first node that is not pruned. index is the session's newest entry.
+func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error) {
+	// The first indexed node that is still there saves most of the way back. Keys of later numbers than the session has
+	// are left from an expired one with its id.
+	err := es.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepEvery), func(_, value []byte) error {
+		indexed, err := entryIndex(value)
+		if err != nil || indexed < es.first {
+			return err
+		}
+		index = indexed
+		return store.ErrEnough
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	// State sync sets a link before the horizon to 0, as in a session's first row.
+	for {
+		r, err := readRow(es, index)
+		if err != nil || r.previous < max(es.first, 1) {
+			return int64(r.number), err
+		}
+		if r.previous >= index {
+			return 0, fmt.Errorf("%w: row %d does not name an earlier entry", ErrDiverged, index)
+		}
+		index = r.previous
+	}
 }
 
 // walkBack follows a session's rows back from the entry at index. It returns the nodes with the numbers from to last,

@@ -256,6 +256,10 @@ func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) 
 // findIndexed is find for the first size entries, which must be indexed.
 func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) bool) (*Entry, error) {
 	for index := range es.proofIndex.candidates(key, size) {
+		if index < es.first {
+			break
+		}
+
 		r, err := readRow(es, index)
 		if err != nil {
 			return nil, err
@@ -277,7 +281,7 @@ func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
 	indexed := m.proofIndex.size.Load()
 	key := proofKey{byDigest, fingerprint(digest[:])}
 	for i, recent := range slices.Backward(m.recent) {
-		if recent.digest != key.fingerprint {
+		if recent.digest != key.fingerprint || indexed+int64(i) < es.first {
 			continue
 		}
 		if e, err := es.entry(indexed + int64(i)); err != nil || hasDigest(digest)(e) {

@@ -136,13 +136,20 @@ type entries struct {
 	size       int64
 	committed  store.Reader // without the current transaction
 	proofIndex *proofIndex
+	first      int64 // for the machine, the horizon; for a view, the first entry that is not pruned
 }
 
-func (m *Machine) entries() entries { return entries{m.txn, m.log.Size(), m.st, m.proofIndex} }
+func (m *Machine) entries() entries {
+	return entries{m.txn, m.log.Size(), m.st, m.proofIndex, m.head.History.Horizon}
+}
 
 func (v *View) entries() (entries, error) {
 	size, err := v.Ledger().Size()
-	return entries{v.snap, size, v.snap, v.proofIndex}, err
+	if err != nil {
+		return entries{}, err
+	}
+	first, err := v.Ledger().First()
+	return entries{v.snap, size, v.snap, v.proofIndex, first}, err
 }
 
 // scanRows visits the rows from ≤ index < to that are not pruned.

@@ -131,7 +131,7 @@ func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }
 
 // ClockAt returns the Unix milliseconds that the leader's clock shows at a later log time, if nobody sets the clocks.
 func (v *View) ClockAt(logMillis int64) int64 {
-	return moment{v.head.TimeMillis, v.head.TimeMillis - v.head.AheadMillis}.clockAt(logMillis)
+	return moment{log: v.head.TimeMillis, clock: v.head.TimeMillis - v.head.AheadMillis}.clockAt(logMillis)
 }
 
 // AheadMillis returns how far log time was ahead of the leader's clock at the last entry.
@@ -198,9 +198,9 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 // ReceiptOf returns the receipt of the proof in an entry. The entry must have one.
 func (v *View) ReceiptOf(e *Entry) Receipt { return e.receipt(v.doc) }
 
-// Entry returns the entry at an index.
+// Entry returns the entry at an index. See also [View.EntryText].
 func (v *View) Entry(index int64) (*Entry, error) {
-	b, err := v.Ledger().Entry(index)
+	b, err := v.EntryText(index)
 	if err != nil {
 		return nil, err
 	}

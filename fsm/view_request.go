@@ -153,18 +153,22 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 	if err != nil {
 		return nil, err
 	}
-	entry, err := v.proofEntry(asked.Entry)
-	if err != nil {
-		return nil, err
-	}
 
 	shown := &Request{
-		Call: asked.Call, State: asked.state, Entry: asked.Entry, AskedMillis: entry.ClockMillis(),
-		Agent: agent, Session: entry.Outcome.Session,
+		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
 		Rules: asked.Rules, Message: messagesOf(v.doc.rules, asked.Rules),
 		By: v.approvalReader().demandsOf(asked.Rules),
 	}
-	shown.readTerms(pci.ReadObject(entry.Envelope.Payload.Data), asked.Memory)
+
+	// A decision can outlast the entry that asked for it. A call that waits cannot.
+	entry, err := v.proofEntry(asked.Entry)
+	if err == nil {
+		shown.AskedMillis = entry.ClockMillis()
+		shown.Session = entry.Outcome.Session
+		shown.readTerms(pci.ReadObject(entry.Envelope.Payload.Data), asked.Memory)
+	} else if !errors.Is(err, store.ErrPruned) {
+		return nil, err
+	}
 
 	switch asked.state {
 	case outcome.RequestWaiting:

@@ -17,7 +17,7 @@ thresholds:
   pass_rate_margin: 0.10        # how far a claimed snr_score may exceed the agent's pass rate,
   pass_rate_after: 20           # after this many outcomes of the agent
 
-# What an agent may add to the ledger, which is kept for ever. Proofs beyond a limit are turned away and
+# What an agent may add to the ledger. Proofs beyond a limit are turned away and
 # leave no trace. Minutes and days are of log time. Operators have no quota.
 limits:
   proofs_per_minute: 60000          # proofs that become entries. Agents that registered themselves
@@ -27,6 +27,8 @@ limits:
   refusals_per_minute: 60           # refused proofs that become entries
   state_mismatches_per_minute: 6000 # the same for what a rule denies or what came too late, as happens to honest agents
   open_registration: false          # true: an agent's first accepted proof registers it; for demonstrations
+  history_days: 30                  # days with proofs after which an idle session expires, and nodes may prune
+  memories_per_owner: 100000        # including replaced and forgotten ones, whose records stay
 
 # What calls of models through the gateway may use: in one session, and for all agents of an owner in one day
 # of UTC. There is no limit unless you set one, for example:

@@ -43,6 +43,8 @@ const (
 	countMax                 = 1_000_000 // of a limit per minute
 	quotaProofsMax           = 1_000_000_000
 	quotaBytesMax            = 1 << 50
+	historyDaysMin           = 2 // so that the longest window for nonces lies after the horizon
+	historyDaysMax           = 3650
 )
 
 const digestDomain = "bizra-constitution-v1:"
@@ -90,6 +92,11 @@ type Limits struct {
 	// bytes, including session records and texts beside them. Operators have no quota.
 	ProofsPerMinute, ProofsPerDay int64
 	BytesPerMinute, BytesPerDay   int64
+
+	// HistoryDays is how many days with proofs the state machine looks back, besides today.
+	HistoryDays int64
+	// MemoriesPerOwner includes replaced and forgotten memories, because the state keeps their records.
+	MemoriesPerOwner int64
 }
 
 // Breaker says when an agent with a bad reputation is throttled or muted, and when it may act again. A reputation is in
@@ -133,6 +140,7 @@ func withDefaults() Constitution {
 		Limits: Limits{
 			RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
 			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
+			HistoryDays: 30, MemoriesPerOwner: 100_000,
 		},
 		Breaker: Breaker{
 			After: 12, ThrottleBelow: 0.2, MuteBelow: 0.17, RestoreAbove: 0.5, ThrottledPerMinute: 6, MuteAfter: 6,
@@ -211,6 +219,8 @@ func (c *Composite) fields(m *pci.Fields) {
 func (l *Limits) fields(m *pci.Fields) {
 	m.Int("bytes_per_day", &l.BytesPerDay)
 	m.Int("bytes_per_minute", &l.BytesPerMinute)
+	m.Int("history_days", &l.HistoryDays)
+	m.Int("memories_per_owner", &l.MemoriesPerOwner)
 	m.Bool("open_registration", &l.OpenRegistration)
 	m.Int("proofs_per_day", &l.ProofsPerDay)
 	m.Int("proofs_per_minute", &l.ProofsPerMinute)

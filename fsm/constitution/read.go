@@ -217,7 +217,7 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 
 func (r *reader) readLimits(n *node, l *Limits) {
 	m := r.mapping(n, "limits", "proofs_per_minute", "proofs_per_day", "bytes_per_minute", "bytes_per_day",
-		"refusals_per_minute", "state_mismatches_per_minute", "open_registration")
+		"refusals_per_minute", "state_mismatches_per_minute", "open_registration", "history_days", "memories_per_owner")
 	if m == nil {
 		return
 	}
@@ -229,6 +229,8 @@ func (r *reader) readLimits(n *node, l *Limits) {
 	m.int("refusals_per_minute", &l.RefusalsPerMinute, 1, countMax)
 	m.int("state_mismatches_per_minute", &l.StateMismatchesPerMinute, 1, countMax)
 	m.bool("open_registration", &l.OpenRegistration)
+	m.int("history_days", &l.HistoryDays, historyDaysMin, historyDaysMax)
+	m.int("memories_per_owner", &l.MemoriesPerOwner, 1, quotaProofsMax)
 }
 
 // muteMillisMax is one week.

@@ -301,3 +301,9 @@ func Later(version int64) func(*federation.Document) {
 		d.Previous = [32]byte{1}
 	}
 }
+
+// DayMillis is a day. A machine has no clock, so a test leaps by adding it to its stamps and to [Sender.NowMillis].
+const DayMillis = 24 * 3_600_000
+
+// ShortHistory sets the shortest history. The first proof of the fourth day with proofs then moves the horizon.
+func ShortHistory(d *federation.Document) { d.Constitution.Limits.HistoryDays = 2 }

@@ -1,0 +1,268 @@
+package fsm
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// Execution reads nothing before the horizon, so no result depends on what a node has pruned. The horizon lies
+// limits.history_days back. Only days of log time with a proof count, so a leap of the clock is one day.
+//
+// A proof before the horizon is no longer recognized. If the leader's clock were set back, it could run twice. So the
+// state has a floor: the newest timestamp of such a proof. There is one floor for each constitution, because a proof
+// passes only under the one that it names. If wrong clocks have raised the floor above the real time, operators adopt
+// a constitution that was never in force. No old proof passes under that one, at any time.
+
+const (
+	dayMillis = minutesPerDay * minuteMillis
+
+	// expiredDaysMax bounds the work of one proof after history_days was lowered, or the horizon has waited.
+	expiredDaysMax = 32
+
+	// hashPeriods is for how many times history_days nodes keep hashes, so that a region that was away can catch up.
+	hashPeriods = 12
+)
+
+// FloorAdvice says what to do if wrong clocks have raised the floor, or make the horizon wait.
+const FloorAdvice = "correct the clocks; if they were ahead, adopt a constitution that was never in force, " +
+	"for example with another limits.history_days (`bizra constitution apply`, or `bizra federation propose`)"
+
+// history is the part of the head that says how far back execution looks.
+type history struct {
+	_             struct{} `cbor:",toarray"`
+	Horizon       int64    // index of the first entry that execution may read
+	HorizonMillis int64    // its log time
+	FloorMillis   int64    // of the constitution in force; 0 if none of its proofs has expired
+	WaitsMillis   int64    // see [HorizonStatus.WaitsUntilMillis]
+	HashHorizon   int64    // see [View.HashHorizon]
+	HashDay       int64    // ordinal of the day that begins there
+	Sweeping      bool     // see [Machine.sweep]
+
+	Oldest, Newest int64 // ordinals of the days with proofs since the horizon
+	Today          int64 // the newest one, in days of log time since 1970; 0 before the first proof
+	SignedMillis   int64 // newest timestamp of the proofs that no [span] covers yet
+}
+
+// span sums up the proofs of one day under one constitution.
+type span struct {
+	_            struct{} `cbor:",toarray"`
+	Policy       string
+	SignedMillis int64 // their newest timestamp
+	End          int64 // index of an entry after them
+	EndMillis    int64 // its log time
+}
+
+func spansOf(day int64) string { return fmt.Sprintf("%s%016x/", stateSpan, day) }
+
+// indexedKey returns the key of a state record that belongs to an entry or a day.
+func indexedKey(name string, index int64) []byte {
+	return binary.BigEndian.AppendUint64(stateKeyOf(name, ""), uint64(index)) //nolint:gosec // never negative
+}
+
+func keptKey(index int64) []byte { return indexedKey(stateKept, index) }
+
+// lasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
+func (e *Entry) lasting() bool {
+	_, namesDocument := e.NeedsDocument()
+	_, _, forgets := e.ForgottenMemory()
+	actions := []string{
+		action.RegionVoter, action.RegionRecover, action.AgentRevoke, action.TextErase, action.MemoryStore,
+	}
+	return namesDocument || forgets || slices.ContainsFunc(actions, e.accepted)
+}
+
+// age is the last thing that a proof with an entry does. The first one of a day moves the horizon.
+//
+// Other entries must not do that. Those of epochs and breakers are appended in the middle of a proof, which has read
+// its session by then, while re-execution applies them before the proof.
+func (m *Machine) age(e *Entry) error {
+	h := &m.head.History
+	today := e.TimeMillis / dayMillis
+	if h.Today != 0 && h.Today != today {
+		if err := m.closeSpan(e.Index, e.TimeMillis); err != nil {
+			return err
+		}
+		h.Newest++
+		if err := m.moveHorizon(); err != nil {
+			return err
+		}
+	}
+
+	h.Today = today
+	if e.Envelope.Payload.PolicyHash == m.limits.PolicyHash {
+		h.SignedMillis = max(h.SignedMillis, e.Envelope.TimestampMicros()/1000)
+	}
+	return m.sweep()
+}
+
+// closeSpan is called when a day ends or a document is replaced, with the entry at which that happens.
+func (m *Machine) closeSpan(index, logTime int64) error {
+	h := &m.head.History
+	closed := span{Policy: m.limits.PolicyHash}
+	key := stateKeyOf(spansOf(h.Newest), closed.Policy)
+	if _, err := load(m.enc, m.txn, key, &closed); err != nil {
+		return err
+	}
+
+	closed.SignedMillis = max(closed.SignedMillis, h.SignedMillis)
+	closed.End = index
+	closed.EndMillis = logTime
+	h.SignedMillis = 0
+	return save(m.enc, m.txn, key, &closed)
+}
+
+// moveHorizon expires the days beyond history_days. It never goes back, even if history_days has grown.
+func (m *Machine) moveHorizon() error {
+	h := &m.head.History
+	h.WaitsMillis = 0
+	for range min(h.Newest-h.Oldest-m.constitution.Limits.HistoryDays, expiredDaysMax) {
+		if err := m.expireOldestDay(); err != nil {
+			return err
+		}
+		if h.WaitsMillis != 0 {
+			break
+		}
+	}
+
+	m.activity.forget(m.txn, h.Horizon)
+	return errors.Join(m.loadFloor(), m.moveHashHorizon())
+}
+
+func (m *Machine) moveHashHorizon() error {
+	h := &m.head.History
+	for range min(h.Oldest-h.HashDay-(hashPeriods-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
+		key := indexedKey(stateExpired, h.HashDay)
+		if _, err := load(m.enc, m.txn, key, &h.HashHorizon); err != nil {
+			return err
+		}
+		m.txn.Delete(key)
+		h.HashDay++
+	}
+	return nil
+}
+
+// expireOldestDay moves the horizon by one day, or sets WaitsMillis.
+func (m *Machine) expireOldestDay() error {
+	h := &m.head.History
+	var spans []span
+	lower, upper := stateRange(spansOf(h.Oldest))
+	err := m.txn.Scan(m.st, lower, upper, func(_, value []byte) error {
+		spans = append(spans, span{})
+		return m.enc.dec.Unmarshal(value, &spans[len(spans)-1])
+	})
+	if err != nil {
+		return fmt.Errorf("read day %d of the history: %w", h.Oldest, err)
+	}
+
+	// The clocks were ahead on that day, so its floor would refuse correct proofs.
+	for _, s := range spans {
+		if s.Policy == m.limits.PolicyHash && s.SignedMillis+dayMillis > m.clock {
+			h.WaitsMillis = s.SignedMillis + dayMillis
+			return nil
+		}
+	}
+
+	for _, s := range spans {
+		floor, err := m.floorOf(s.Policy)
+		if err != nil {
+			return err
+		}
+		if err := save(m.enc, m.txn, stateKeyOf(stateFloor, s.Policy), max(floor, s.SignedMillis)); err != nil {
+			return err
+		}
+
+		m.txn.Delete(stateKeyOf(spansOf(h.Oldest), s.Policy))
+		h.Horizon = max(h.Horizon, s.End)
+		h.HorizonMillis = max(h.HorizonMillis, s.EndMillis)
+	}
+
+	h.Oldest++
+	h.Sweeping = true
+	return save(m.enc, m.txn, indexedKey(stateExpired, h.Oldest-1), h.Horizon)
+}
+
+func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
+	_, err = load(m.enc, m.txn, stateKeyOf(stateFloor, policyHash), &millis)
+	return millis, err
+}
+
+// loadFloor copies the floor of the constitution in force to the head.
+func (m *Machine) loadFloor() (err error) {
+	m.head.History.FloorMillis, err = m.floorOf(m.limits.PolicyHash)
+	return err
+}
+
+// checkFloor refuses a proof that may lie before the horizon.
+func (m *Machine) checkFloor(env *pci.Envelope) error {
+	floor := m.head.History.FloorMillis
+	if floor == 0 || env.TimestampMicros()/1000 > floor {
+		return nil
+	}
+
+	switch env.Payload.Action {
+	case action.FederationAdopt, action.FederationApprove, action.RegionRecover:
+		// These are the way out. None takes effect twice: each names the next document, or the whole ledger.
+		return nil
+	}
+	return pci.Rejectf(pci.RejectTimestampStale,
+		"the region no longer remembers the proofs up to %s, so this one could be a replay: %s",
+		outcome.Time(floor), FloorAdvice)
+}
+
+// Horizon returns the index of the first entry that execution may read. It is the same on every replica.
+func (v *View) Horizon() int64 { return v.head.History.Horizon }
+
+// HashHorizon returns the first entry whose hashes nodes keep. It lies twelve times as far back as the horizon.
+func (v *View) HashHorizon() int64 { return v.head.History.HashHorizon }
+
+// HorizonStatus says where the horizon is, and whether wrong clocks affect it. Times are Unix milliseconds.
+type HorizonStatus struct {
+	Entry int64 // see [View.Horizon]
+	Days  int64 // with proofs since then, without today
+	// WaitsUntilMillis is not 0 if the horizon could not move today, because the clocks were ahead on its day.
+	WaitsUntilMillis int64
+	// FloorMillis is the timestamp up to which proofs are refused. If it is in the future, see [FloorAdvice].
+	FloorMillis int64
+}
+
+// HorizonStatus returns the status of the horizon. It reads nothing from the store.
+func (v *View) HorizonStatus() HorizonStatus {
+	h := &v.head.History
+	return HorizonStatus{
+		Entry:            h.Horizon,
+		Days:             h.Newest - h.Oldest,
+		WaitsUntilMillis: h.WaitsMillis,
+		FloorMillis:      h.FloorMillis,
+	}
+}
+
+// EntryText returns the canonical form of the entry at an index. A kept entry is never pruned.
+func (v *View) EntryText(index int64) ([]byte, error) {
+	// The state comes first, so that a kept entry does not depend on the archive.
+	if index >= 0 && index < v.Horizon() {
+		text, err := v.snap.Get(keptKey(index))
+		if !errors.Is(err, ErrNotFound) {
+			return text, err
+		}
+	}
+	return v.Ledger().Entry(index)
+}
+
+// KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
+// voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrEnough.
+func (v *View) KeptEntries(visit func(*Entry) error) error {
+	lower, upper := stateRange(stateKept)
+	return v.snap.Scan(lower, upper, func(key, text []byte) error {
+		entry, err := ParseEntry(slices.Clone(text))
+		if err != nil {
+			return fmt.Errorf("state %q: %w", key, err)
+		}
+		return visit(entry)
+	})
+}

@@ -1,0 +1,169 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/outcome"
+)
+
+// Traffic leaves records in the state that later stop to matter. When the horizon has moved, the next proofs go through
+// them, a few each, and delete those.
+
+const (
+	// SweptMax is the most records that one proof looks at.
+	SweptMax = 16
+
+	// numberingKeptMillis is how long the region remembers a silent machine. If one returns later, its earlier records
+	// are reported as missing, so this is longer than any holiday.
+	numberingKeptMillis = 366 * dayMillis
+)
+
+// sweeper deletes the obsolete records with one name. id is the part of the key after the name.
+type sweeper struct {
+	name  string
+	sweep func(id string) error
+}
+
+// sweep continues the pass over the state, if one is under way.
+func (m *Machine) sweep() error {
+	if !m.head.History.Sweeping {
+		return nil
+	}
+
+	// Conducts are written once for each call. Replicas cut their calls differently, but must see the same records.
+	var from []byte
+	_, err := load(m.enc, m.txn, stateKeyOf(stateSweep, ""), &from)
+	if err := errors.Join(err, m.writeConducts()); err != nil {
+		return err
+	}
+
+	left := SweptMax
+	for _, kind := range []sweeper{ // in the order of their keys
+		{stateConduct, m.sweepConduct},
+		{stateCounted, m.sweepTally},
+		{stateLimit, m.sweepRefusals},
+		{stateNumbering, m.sweepNumbering},
+		{stateRequest, m.sweepRequest},
+	} {
+		ids, err := m.idsFrom(kind.name, from, left+1)
+		if err != nil {
+			return err
+		}
+
+		for _, id := range ids {
+			if left == 0 {
+				return save(m.enc, m.txn, stateKeyOf(stateSweep, ""), stateKeyOf(kind.name, id))
+			}
+			left--
+			if err := kind.sweep(id); err != nil {
+				return fmt.Errorf("expire state %q: %w", kind.name+id, err)
+			}
+		}
+	}
+
+	m.txn.Delete(stateKeyOf(stateSweep, ""))
+	m.head.History.Sweeping = false
+	return nil
+}
+
+// idsFrom returns the ids of at most countMax records with a name, from a key on.
+func (m *Machine) idsFrom(name string, from []byte, countMax int) (ids []string, err error) {
+	prefix, upper := stateRange(name)
+	if bytes.Compare(from, upper) >= 0 {
+		return nil, nil
+	}
+
+	enough := errors.New("enough") // a transaction's scan does not know store.ErrEnough
+	lower := slices.MaxFunc([][]byte{prefix, from}, bytes.Compare)
+	err = m.txn.Scan(m.st, lower, upper, func(key, _ []byte) error {
+		ids = append(ids, string(key[len(prefix):]))
+		if len(ids) == countMax {
+			return enough
+		}
+		return nil
+	})
+	if errors.Is(err, enough) {
+		return ids, nil
+	}
+	return ids, err
+}
+
+// deleteIf deletes a record of the state if it is obsolete.
+func deleteIf[T any](m *Machine, name, id string, obsolete func(*T) bool) error {
+	key := stateKeyOf(name, id)
+	stored, err := record[T](m.enc, m.txn, key, name)
+	if err == nil && obsolete(stored) {
+		m.txn.Delete(key)
+	}
+	return err
+}
+
+func (m *Machine) sweepTally(id string) error {
+	return deleteIf(m, stateCounted, id, func(counted *tally) bool {
+		return counted.StartMillis+counted.Per.Millis() <= m.head.History.HorizonMillis
+	})
+}
+
+func (m *Machine) sweepRefusals(key string) error {
+	return deleteIf(m, stateLimit, key, func(counts *limit) bool {
+		return counts.Minute < m.head.History.HorizonMillis/minuteMillis
+	})
+}
+
+func (m *Machine) sweepRequest(id string) error {
+	return deleteIf(m, stateRequest, id, func(asked *request) bool {
+		return asked.Entry < m.head.History.Horizon && asked.stateAt(m.head.at(m.clock)) == requestGone
+	})
+}
+
+// sweepConduct deletes the conduct and the sums of a container that ended before the horizon. Its agent stays in the
+// registry, because memories and old calls name it.
+func (m *Machine) sweepConduct(id string) error {
+	ended, err := m.isEndedReplica(id)
+	if err != nil || !ended {
+		return err
+	}
+
+	c, err := loadConduct(m.enc, m.txn, id)
+	if err != nil || c.Used.Minute >= m.head.History.HorizonMillis/minuteMillis {
+		return err
+	}
+
+	delete(m.agents.byID, id)
+	for _, name := range []string{stateConduct, stateLimited, stateAgentSpending} {
+		m.txn.Delete(stateKeyOf(name, id))
+	}
+	return nil
+}
+
+func (m *Machine) sweepNumbering(id string) error {
+	key := stateKeyOf(stateNumbering, id)
+	numbering, err := record[outcome.Numbering](m.enc, m.txn, key, "numbering")
+	if err != nil {
+		return err
+	}
+	ended, err := m.isEndedReplica(numbering.AgentID)
+	if err != nil {
+		return err
+	}
+
+	// HeardAt is by the leader's clock, and log time may be far ahead of that.
+	silentSince := m.head.History.HorizonMillis - m.head.AheadMillis
+	if !ended {
+		silentSince -= numberingKeptMillis
+	}
+	if int64(numbering.HeardAt) < silentSince {
+		m.txn.Delete(key)
+		m.txn.Delete(gapKey(newestGap(numbering), id))
+	}
+	return nil
+}
+
+func (m *Machine) isEndedReplica(id string) (bool, error) {
+	var agent Agent
+	_, err := load(m.enc, m.txn, stateKeyOf(stateAgent, id), &agent)
+	return agent.isReplica() && !agent.ActiveAt(m.clock), err
+}
