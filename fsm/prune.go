@@ -100,13 +100,12 @@ func (v *View) cutSeries(txn *store.Txn, wanted int64) (first int64, err error) 
 	was, err1 := v.Ledger().First()
 	wasHash, err2 := v.Ledger().FirstHash()
 	certified, err3 := v.CertifiedSize()
-	horizon, hashHorizon := int64(0), int64(0) // HORIZON
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return 0, err
 	}
 
-	first = max(was, inFullGroups(min(wanted, horizon, certified-1)))
-	firstHash := inFullGroups(min(first, hashHorizon))
+	first = max(was, inFullGroups(min(wanted, v.Horizon(), certified-1)))
+	firstHash := inFullGroups(min(first, v.HashHorizon()))
 	if first == was && firstHash <= wasHash {
 		return first, nil
 	}
