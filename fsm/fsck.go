@@ -16,117 +16,167 @@ const rederiveBytesMax = 1 << 20
 
 // Rederived is the result of [Rederive].
 type Rederived struct {
+	From     int64 // first entry that was executed again; Entries if none was
 	Entries  int64
 	Sessions int64
 	Agents   int64
-	Seals    int64
+	Seals    int64    // that were compared
 	Root     [32]byte // of the ledger
 	State    [32]byte // commitment
 }
 
 // Rederive executes all entries of a ledger again, in an empty scratch store. It compares every outcome, every seal,
 // and finally every record that the entries determine. It does not change st. The error names the first difference.
-func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress Progress) (Rederived, error) {
+//
+// If scratch has an imported snapshot, it begins there. Without one, it can execute nothing of a pruned ledger.
+func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress Progress) (_ Rederived, err error) {
 	disk, err := Open(st, cfg)
 	if err != nil {
 		return Rederived{}, err
 	}
+	defer func() { err = errors.Join(err, disk.Close()) }()
 
-	v, err := disk.View()
-	if err != nil {
-		return Rederived{}, errors.Join(err, disk.Close())
-	}
+	return Query(disk, func(v *View) (Rederived, error) {
+		cfg.Document = func(digest [32]byte) ([]byte, bool) {
+			b, err := v.snap.Get(documentKey(digest))
+			return b, err == nil
+		}
+		again, err := Open(scratch, cfg)
+		if err != nil {
+			return Rederived{}, err
+		}
 
-	cfg.Document = func(digest [32]byte) ([]byte, bool) {
-		b, err := v.snap.Get(documentKey(digest))
-		return b, err == nil
-	}
-	again, err := Open(scratch, cfg)
-	if err != nil {
-		return Rederived{}, errors.Join(err, v.Close(), disk.Close())
-	}
-
-	r, err := rederive(ctx, v, again, progress)
-	if err == nil {
-		progress("compare", 0, 1)
-		defer progress("compare", 1, 1)
-
-		err = disk.compareWith(ctx, v, scratch, r.State)
-	}
-
-	return r, errors.Join(err, v.Close(), again.Close(), disk.Close())
+		result, err := disk.rederive(ctx, v, again, progress)
+		return result, errors.Join(err, again.Close())
+	})
 }
 
-// compareWith compares the machine's records and its state commitment with those that re-execution gave.
-func (m *Machine) compareWith(ctx context.Context, v *View, rederived store.Reader, want [32]byte) error {
-	root, err := m.updateCommitment()
-	if err == nil {
-		err = compare(ctx, v.snap, m.txn, rederived)
+func (m *Machine) rederive(ctx context.Context, v *View, again *Machine, progress Progress) (Rederived, error) {
+	// The transaction with the updated commitment is never committed, so the disk does not change.
+	state, err1 := m.updateCommitment()
+	root, err2 := m.log.Root()
+	first, err3 := v.Ledger().First()
+	result := Rederived{From: again.Size(), Entries: m.Size(), Root: root, State: state}
+	if err := errors.Join(err1, err2, err3, result.countState(ctx, v)); err != nil {
+		return result, err
+	}
+	if result.From < first {
+		result.From = result.Entries
+		return result, nil
 	}
 
-	// Reloading discards the updated commitment, so that the disk does not change.
-	if err := errors.Join(err, m.reload()); err != nil {
+	if err := result.reexecute(ctx, v, again, progress); err != nil {
+		return result, err
+	}
+	want, err := again.StateRoot()
+	if err != nil {
+		return result, err
+	}
+
+	progress("compare", 0, 1)
+	defer progress("compare", 1, 1)
+	if err := m.compareWith(ctx, v, again.st, result.From > 0); err != nil {
+		return result, err
+	}
+	if state != want {
+		return result, fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x",
+			ErrDiverged, state, want)
+	}
+	return result, nil
+}
+
+// reexecute executes the entries of a view that a machine lacks, and compares and counts each seal on the way.
+func (r *Rederived) reexecute(ctx context.Context, disk *View, again *Machine, progress Progress) error {
+	first, err := disk.SealCovering(again.Size())
+	if err != nil {
 		return err
 	}
-	if root != want {
-		return fmt.Errorf("%w: the state commitment on disk is %x, but the entries give %x", ErrDiverged, root, want)
+
+	for number := first; number < disk.meta.Seals; number++ {
+		s, err := disk.SealAt(number)
+		if err != nil {
+			return err
+		}
+		if s.Size < again.Size() || s.Size > r.Entries {
+			return fmt.Errorf("seal %d covers %d entries: it must be from %d to %d",
+				number, s.Size, again.Size(), r.Entries)
+		}
+
+		if err := reexecuteTo(ctx, disk.Ledger(), again, s.Size, r.Entries, progress); err != nil {
+			return err
+		}
+		if err := again.ApplySeal(s); err != nil {
+			return err
+		}
+		r.Seals++
 	}
-	return nil
+
+	return reexecuteTo(ctx, disk.Ledger(), again, r.Entries, r.Entries, progress)
 }
 
-// rederive executes the entries of a view on an empty machine, and compares each seal on the way.
-func rederive(ctx context.Context, disk *View, again *Machine, progress Progress) (result Rederived, err error) {
-	size, err := disk.Ledger().Size()
+// compareWith compares the machine's records with those that re-execution gave. If either store began with a snapshot,
+// or was pruned, only what execution can still read must be equal.
+func (m *Machine) compareWith(ctx context.Context, v *View, again store.Reader, fromSnapshot bool) error {
+	firstSeal, err := v.FirstSeal()
 	if err != nil {
-		return result, err
+		return err
 	}
+	if !fromSnapshot && firstSeal == 0 {
+		return compare(ctx, v.snap, again, m.txn, again)
+	}
+	return compare(ctx, v.snap, again, sinceHorizon{m.txn, m}, sinceHorizon{again, m})
+}
 
-	// The last round has no seal. It executes the entries after the newest one.
-	for number := int64(0); number <= disk.meta.Seals; number++ {
-		to := size
-		var s *Seal
-		if number < disk.meta.Seals {
-			if s, err = disk.SealAt(number); err != nil {
-				return result, err
-			}
-			to = s.Size
-		}
+// sinceHorizon hides the records, and the links of rows, that a machine's execution can no longer read. It also hides
+// the seals, which were compared on the way.
+type sinceHorizon struct {
+	store.Getter
+	of *Machine
+}
 
-		if to < again.Size() || to > size {
-			return result, fmt.Errorf("seal %d covers %d entries: it must be from %d to %d",
-				number, to, again.Size(), size)
+func (s sinceHorizon) Get(key []byte) ([]byte, error) {
+	horizon := s.of.head.History.Horizon
+	value, err := s.Getter.Get(key)
+
+	switch key[0] {
+	case keySeal:
+		return nil, ErrNotFound
+	case keySession, keyStep, keyEpoch:
+		if index, malformed := entryIndex(value); malformed == nil && index < horizon {
+			return nil, ErrNotFound
 		}
-		if err := reexecuteTo(ctx, disk.Ledger(), again, to, size, progress); err != nil {
-			return result, err
+	case keyRecord:
+		if index, _ := entryIndex(key[1:]); !s.of.activity.active(index) {
+			return nil, ErrNotFound
 		}
-		if s != nil {
-			if err := again.ApplySeal(s); err != nil {
-				return result, err
-			}
+	case keyRow:
+		if index, _ := entryIndex(key[1:]); index < horizon {
+			return nil, ErrNotFound
+		}
+		if r, malformed := parseRow(value); malformed == nil {
+			r.previous = max(r.previous, horizon-1)
+			r.parent = max(r.parent, horizon-1)
+			return r.appendTo(nil), nil
 		}
 	}
-
-	result.Entries = size
-	result.Seals = disk.meta.Seals
-	if result.State, err = again.StateRoot(); err != nil {
-		return result, err
-	}
-
-	root, err := again.log.Root()
-	result.Root = root
-	return result, errors.Join(err, result.countState(ctx, disk))
+	return value, err
 }
 
 func (r *Rederived) countState(ctx context.Context, v *View) error {
-	count := func(n *int64) func(_, _ []byte) error {
-		return func(_, _ []byte) error {
-			*n++
-			return ctx.Err()
+	countAgent := func(_, _ []byte) error {
+		r.Agents++
+		return ctx.Err()
+	}
+	countSession := func(_, value []byte) error {
+		index, err := entryIndex(value)
+		if index >= v.Horizon() {
+			r.Sessions++
 		}
+		return err
 	}
 
 	lower, upper := stateRange(stateAgent)
-	return errors.Join(v.snap.Scan(lower, upper, count(&r.Agents)), scan(ctx, v.snap, keySession, count(&r.Sessions)))
+	return errors.Join(v.snap.Scan(lower, upper, countAgent), scan(ctx, v.snap, keySession, countSession))
 }
 
 func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64, progress Progress) error {
@@ -146,19 +196,19 @@ func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64
 	return nil
 }
 
-// compare compares all records of two stores that the entries determine. folded is the disk's transaction with the
-// updated tree of the commitment. Equal roots do not show that the stored nodes below are equal, so these are compared
-// too.
-func compare(ctx context.Context, disk store.Reader, folded store.Getter, again store.Reader) error {
+// compare compares all records of two stores that the entries determine. It reads the disk's values from got, which has
+// the updated tree of the commitment, and the others from want. Equal roots do not show that the stored nodes below are
+// equal, so these are compared too.
+func compare(ctx context.Context, disk, again store.Reader, got, want store.Getter) error {
 	same := func(key, _ []byte) error {
-		a, errA := folded.Get(key)
-		b, errB := again.Get(key)
+		a, errA := got.Get(key)
+		b, errB := want.Get(key)
 		lacks := errors.Is(errA, ErrNotFound)
 		surplus := errors.Is(errB, ErrNotFound)
 		differs := errA == nil && errB == nil && !bytes.Equal(a, b)
 
 		switch {
-		case lacks && surplus: // a node that the update of the tree has removed
+		case lacks && surplus: // hidden, or a node that the update of the tree has removed
 			return nil
 		case lacks:
 			return fmt.Errorf("%w: the store lacks record %q, which the entries give", ErrDiverged, key)

@@ -149,6 +149,9 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := checkImportFinished(enc, st); err != nil {
+		return nil, err
+	}
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
 	}

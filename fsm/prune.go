@@ -120,19 +120,6 @@ func cutRows(txn *store.Txn, first int64) {
 	txn.Cut(numbered(keyRecord, first))
 }
 
-// beginAt is [ledger.Begin] for all series of an empty machine.
-func (m *Machine) beginAt(firstHash int64, edge []ledger.Hash, first int64) error {
-	log, err := ledger.Begin(m.txn, firstHash, edge, first)
-	if err != nil {
-		return err
-	}
-
-	m.log = log
-	cutRows(m.txn, first)
-	m.proofIndex.forget(first)
-	return nil
-}
-
 // sweepSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
 // [View.SealFrom] that no later one is missing.
 func sweepSeals(first int64) pruneStep {

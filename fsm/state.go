@@ -24,6 +24,7 @@ const (
 	keySeal     = 'Z' // ‖ number: seal
 	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
 	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
+	keyImport   = 'I' // how far the import of a snapshot has come, and its notes
 	keyMeta     = 'M' // applied Raft index, and counters; not a function of the ledger
 
 	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every

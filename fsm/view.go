@@ -26,6 +26,7 @@ type View struct {
 	meta       meta
 	lastHead   *atomic.Pointer[headAt]
 	proofIndex *proofIndex
+	sealed     *sealed
 	doc        *documentInForce // when the view was opened; nil before genesis
 	market     *marketAt        // when the view was opened; nil if it had not been computed
 	done       func()           // called once the view is closed; may be nil
@@ -43,6 +44,7 @@ func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 		region:     m.cfg.Region,
 		lastHead:   &m.lastHead,
 		proofIndex: m.proofIndex,
+		sealed:     &m.sealed,
 		doc:        m.inForce.Load(),
 		market:     m.committed.Load(),
 	}

@@ -132,7 +132,12 @@ func (v View) Edge(size int64) ([]Hash, error) {
 	if err := v.has(size); err != nil {
 		return nil, fmt.Errorf("edge: %w", err)
 	}
-	return v.ReadHashes(edgeIndexes(size))
+	return ReadEdge(v, size)
+}
+
+// ReadEdge is [View.Edge] for any source of stored hashes.
+func ReadEdge(r tlog.HashReader, size int64) ([]Hash, error) {
+	return r.ReadHashes(edgeIndexes(size))
 }
 
 // edgeIndexes returns the stored hash indexes of [View.Edge].

@@ -127,7 +127,7 @@ var restrictions = []restriction{
 		never: network + "os/exec",
 		why:   "the guard looks only at this machine, and runs no program, since an agent may have changed it",
 	},
-	{packages: "fsm/store/pebblestore fsm/fsmtest", never: "net/http/...", why: "they need a disk, but no server"},
+	{packages: "fsm/store/pebblestore fsm/snapshot fsm/fsmtest", never: "net/http/...", why: "they need a disk, but no server"},
 	{
 		packages: "fsm/...",
 		only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/google/uuid " +

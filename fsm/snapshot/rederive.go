@@ -1,0 +1,69 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the folder's older
+// snapshot.
+func (f *Folder) Rederive(
+	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
+) (fsm.Rederived, error) {
+	first, err := ledger.View{Reader: st}.First()
+	if err == nil && first > 0 {
+		err = f.importOlder(ctx, st, scratch, cfg, progress)
+	}
+	if err != nil {
+		return fsm.Rederived{}, err
+	}
+	return fsm.Rederive(ctx, st, scratch, cfg, progress)
+}
+
+func (f *Folder) importOlder(
+	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
+) error {
+	log := ledger.View{Reader: st}
+	list, err := f.Fitting(log)
+	if err != nil || len(list) == 0 {
+		return err
+	}
+	older := list[0]
+
+	// Opening the machine ties the ledger's documents to the node's own one.
+	machine, err := fsm.Open(st, cfg)
+	if err != nil {
+		return err
+	}
+	cfg.Own, err = fsm.Query(machine, func(v *fsm.View) (*federation.Document, error) { return v.DocumentAt(older.Size) })
+	if err := errors.Join(err, machine.Close()); err != nil {
+		return err
+	}
+
+	return f.Import(ctx, older.Size, scratch, cfg, log, progress)
+}
+
+// Import fills an empty store from the folder's snapshot of a size, and from a source of the entries.
+func (f *Folder) Import(
+	ctx context.Context, size int64, st store.Store, cfg fsm.Config, source fsm.BatchSource, progress fsm.Progress,
+) error {
+	file, err := f.Open(size)
+	if err != nil {
+		return err
+	}
+
+	imp, err := Import(ctx, st, cfg, file)
+	if err == nil {
+		err = Feed(ctx, imp, source, progress)
+	}
+	if err := errors.Join(err, file.Close()); err != nil {
+		return fmt.Errorf("import %s: %w", file.Name(), err)
+	}
+	return nil
+}

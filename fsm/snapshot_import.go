@@ -1,0 +1,422 @@
+package fsm
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/prefixtree"
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// Errors of an import.
+var (
+	// ErrSnapshot is returned if a snapshot is malformed, or differs from what its certificate covers. Discard the
+	// store, and take another snapshot.
+	ErrSnapshot = errors.New("the snapshot is not valid")
+	// ErrBatch is returned if a batch is not the next part of the certified ledger. The import has not changed.
+	ErrBatch = errors.New("the batch is not the next part of the certified ledger")
+	// ErrNoImport is returned by [ResumeImport] if the store does not have a whole, verified snapshot. Discard it.
+	ErrNoImport = errors.New("there is no import to continue")
+)
+
+// An import commits when it has collected this many writes or bytes. That bounds its memory, but for the activity map.
+const (
+	importWritesMax = 4096
+	importBytesMax  = 4 << 20
+)
+
+// importEntriesMax is the most entries since the horizon. Their activity map takes a GiB.
+const importEntriesMax = 1 << 33
+
+// Notes of an unfinished import, under keyImport. The key alone has its [importPosition].
+const (
+	noteRecord  = 'r' // ‖ index: record of the session that this entry changed last
+	noteSession = 's' // ‖ session id: [sessionNote]
+	noteParent  = 'p' // ‖ head that a step extends, other than its session's newest: index of its entry, or 0
+)
+
+func noteKey(kind byte, id string) []byte { return append([]byte{keyImport, kind}, id...) }
+
+func recordNoteKey(index int64) []byte {
+	return append([]byte{keyImport}, numbered(noteRecord, index)...)
+}
+
+// importPosition says how far an import has come. Every commit has it, so an import can continue after a crash.
+type importPosition struct {
+	_           struct{} `cbor:",toarray"`
+	Seal        Seal
+	Certificate []byte
+	Verified    bool  // the store has all records of the snapshot, and they give the certified state
+	First       int64 // the first entry
+	Begun       bool  // the ledger has its edge
+	Leaves      int64 // index of the next leaf
+	Rows        int64 // index of the next entry whose row is missing
+	Finished    bool
+}
+
+// Import fills a store from a snapshot and from the entries since its horizon. It executes nothing, and trusts only the
+// checkpoint. Begin or resume it, call [Import.Add] until [Import.Next] wants no more, and then [Import.Finish]. Until
+// then, [Open] refuses the store. Only one goroutine at a time may use it.
+type Import struct {
+	st  store.Store
+	enc encoding
+	txn *store.Txn
+	at  importPosition
+}
+
+func newImport(st store.Store) (*Import, error) {
+	enc, err := newEncoding()
+	return &Import{st: st, enc: enc, txn: store.NewTxn(st)}, err
+}
+
+// BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state that a
+// certificate names. The caller must have verified the certificate. Its seal gets the given number, which is local to
+// each replica. After an error, such as [ErrSnapshot] or a [*VersionError], discard the store.
+func BeginImport(
+	ctx context.Context, st store.Store, cfg Config,
+	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
+) (*Import, error) {
+	c, err := UnverifiedCheckpoint(certificate)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
+	}
+	if c.Region() != cfg.Region || sealNumber < 0 || sealNumber >= c.Size {
+		return nil, fmt.Errorf("%w: it has seal %d of %d entries of region %q, and this ledger is that of region %q",
+			ErrSnapshot, sealNumber, c.Size, c.Region(), cfg.Region)
+	}
+
+	refuseRecord := func(_, _ []byte) error { return errors.New("import a snapshot: the store is not empty") }
+	if err := st.Scan(nil, nil, refuseRecord); err != nil {
+		return nil, err
+	}
+
+	imp, err := newImport(st)
+	if err != nil {
+		return nil, err
+	}
+
+	// No certificate covers the number. A false 0 would make this replica believe that it lacks no earlier seal.
+	if c.Size > 1 {
+		sealNumber = max(sealNumber, 1)
+	}
+	imp.at.Certificate = certificate
+	imp.at.Seal = Seal{
+		Number: sealNumber, Origin: c.Origin, Size: c.Size, Root: c.Root, State: c.State,
+		TimeMillis: c.TimeMillis, Document: c.Document, DocumentDigest: c.DocumentDigest,
+	}
+
+	loader := stateLoader{Import: imp, needed: map[[32]byte]bool{}}
+	for record, err := range records {
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return nil, err
+		}
+		if err := loader.add(record); err != nil {
+			return nil, err
+		}
+	}
+	if err := loader.verify(cfg); err != nil {
+		return nil, err
+	}
+	return imp, st.Sync()
+}
+
+// ResumeImport continues the import in a store, also one that has finished. It returns [ErrNoImport] if there is none
+// for the region.
+func ResumeImport(st store.Store, cfg Config) (*Import, error) {
+	imp, err := newImport(st)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := load(imp.enc, st, []byte{keyImport}, &imp.at); err != nil {
+		return nil, err
+	}
+	if !imp.at.Verified || imp.Checkpoint().Region() != cfg.Region {
+		return nil, ErrNoImport
+	}
+	return imp, nil
+}
+
+// checkImportFinished refuses a store that has only a part of a snapshot.
+func checkImportFinished(e encoding, g store.Getter) error {
+	var at importPosition
+	found, err := load(e, g, []byte{keyImport}, &at)
+	if err == nil && found && !at.Finished {
+		return fmt.Errorf("%w: the import of a snapshot into this store has not finished", ErrStop)
+	}
+	return err
+}
+
+// Checkpoint returns the certified checkpoint at which the store will be.
+func (imp *Import) Checkpoint() *checkpoint.Checkpoint { return imp.at.Seal.Checkpoint() }
+
+// Progress returns how many entries the import has received, and how many it needs in all.
+func (imp *Import) Progress() (done, total int64) {
+	return max(imp.at.Leaves-imp.at.First, 0), imp.at.Seal.Size - imp.at.First
+}
+
+// commit writes the transaction with the position that it reaches.
+func (imp *Import) commit(next importPosition) error {
+	defer imp.txn.Reset()
+
+	if err := save(imp.enc, imp.txn, []byte{keyImport}, &next); err != nil {
+		return err
+	}
+	if err := imp.st.Commit(imp.txn.Writes()); err != nil {
+		return fmt.Errorf("import a snapshot: %w", err)
+	}
+	imp.at = next
+	return nil
+}
+
+// stateLoader writes the records of a snapshot.
+type stateLoader struct {
+	*Import
+	lastKey  []byte              // of the state
+	changes  []prefixtree.Change // not yet in the tree
+	bytes    int                 // of the values in the transaction
+	head     head
+	activity *activity         // nil until all records of the state have come
+	needed   map[[32]byte]bool // documents that the state names, and that have not come yet
+}
+
+func (l *stateLoader) add(r SnapshotRecord) (err error) {
+	if err := store.CheckWrites([]store.Write{{Key: r.Key, Value: r.Value}}); err != nil {
+		return fmt.Errorf("%w: %w", ErrSnapshot, err)
+	}
+
+	switch r.Key[0] {
+	case keyState:
+		err = l.addState(r)
+	case keyRecord:
+		err = l.addSession(r)
+	case keyDocument:
+		err = l.addDocument(r)
+	default:
+		err = errors.New("the checkpoint does not cover it")
+	}
+	if err != nil {
+		return fmt.Errorf("%w: record %.80q: %w", ErrSnapshot, r.Key, err)
+	}
+
+	l.bytes += len(r.Value)
+	if l.bytes < importBytesMax && len(l.txn.Writes()) < importWritesMax {
+		return nil
+	}
+	_, err = l.flush()
+	return err
+}
+
+// flush commits the records so far, and returns the root of their prefix tree.
+func (l *stateLoader) flush() (root [32]byte, err error) {
+	if root, err = prefixtree.Update(l.txn, l.changes); err != nil {
+		return root, err
+	}
+
+	l.changes = l.changes[:0]
+	l.bytes = 0
+	return root, l.commit(l.at)
+}
+
+func (l *stateLoader) addState(r SnapshotRecord) error {
+	if l.activity != nil || bytes.Compare(l.lastKey, r.Key) >= 0 {
+		return errors.New("it is out of order")
+	}
+
+	l.lastKey = append(l.lastKey[:0], r.Key...)
+	l.txn.Set(r.Key, r.Value)
+	hash := prefixtree.ValueHash(r.Value)
+	l.changes = append(l.changes, prefixtree.Change{Key: prefixtree.KeyHash(r.Key), Value: &hash})
+
+	switch {
+	case bytes.Equal(r.Key, stateKeyOf(stateHead, "")):
+		return l.enc.dec.Unmarshal(r.Value, &l.head)
+	case bytes.HasPrefix(r.Key, stateKeyOf(stateKept, "")):
+		return l.noteDocument(r.Value)
+	}
+	return nil
+}
+
+// noteDocument derives the record of a kept entry that names a document.
+func (l *stateLoader) noteDocument(kept []byte) error {
+	entry, err := ParseEntry(kept)
+	if err != nil {
+		return err
+	}
+
+	if digest, names := entry.NeedsDocument(); names {
+		_, inForce := entry.PutsInForce()
+		l.txn.Set(numbered(keyNamed, entry.Index), namingRecord(digest, inForce))
+		l.needed[digest] = true
+	}
+	return nil
+}
+
+// endState makes an empty activity map from the horizon on, unless there is one.
+func (l *stateLoader) endState() error {
+	if l.activity != nil {
+		return nil
+	}
+
+	horizon := l.head.History.Horizon
+	if horizon < 0 || horizon >= l.at.Seal.Size || l.at.Seal.Size-horizon > importEntriesMax {
+		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.at.Seal.Size)
+	}
+
+	l.activity = &activity{first: int(horizon / chunkEntries)}
+	l.activity.set(l.at.Seal.Size-1, false)
+	return nil
+}
+
+// addSession sets the bit of a session's last entry. The record itself is verified when that entry comes.
+func (l *stateLoader) addSession(r SnapshotRecord) error {
+	if err := l.endState(); err != nil {
+		return err
+	}
+
+	index, err := entryIndex(r.Key[1:])
+	if err != nil || index < l.head.History.Horizon || index >= l.at.Seal.Size || l.activity.active(index) {
+		return errors.New("it is not the only record of an entry after the horizon")
+	}
+
+	l.activity.set(index, true)
+	l.txn.Set(recordNoteKey(index), r.Value)
+	return nil
+}
+
+func (l *stateLoader) addDocument(r SnapshotRecord) error {
+	digest := federation.DigestOf(r.Value)
+	if !l.needed[digest] || !bytes.Equal(r.Key, documentKey(digest)) {
+		return errors.New("no entry names this document")
+	}
+
+	delete(l.needed, digest)
+	l.txn.Set(r.Key, r.Value)
+	return nil
+}
+
+// verify compares all records with the certified state, and commits them as verified.
+func (l *stateLoader) verify(cfg Config) error {
+	if err := l.endState(); err != nil {
+		return fmt.Errorf("%w: %w", ErrSnapshot, err)
+	}
+
+	rest, err := l.flush()
+	if err != nil {
+		return err
+	}
+	if StateHash(l.activity.root(), rest) != l.at.Seal.State {
+		return fmt.Errorf("%w: its records do not give the certified state", ErrSnapshot)
+	}
+	if len(l.needed) > 0 {
+		return fmt.Errorf("%w: it lacks %d documents that the ledger names", ErrSnapshot, len(l.needed))
+	}
+
+	// Only now is the version believed. Otherwise a peer could tell the operator to install another program.
+	if cfg.StateVersions == nil {
+		cfg.StateVersions = KnownStateVersions()
+	}
+	if _, err := cfg.stateVersion(l.head.StateVersion, ""); err != nil {
+		return err
+	}
+
+	next := l.at
+	next.Verified = true
+	next.First = inFullGroups(l.head.History.Horizon)
+	next.Rows = next.First
+	next.Leaves = inFullGroups(l.head.History.HashHorizon)
+	l.activity.save(l.txn)
+	return l.commit(next)
+}
+
+// Next returns the part of the ledger that the import needs next, or false if it has all.
+func (imp *Import) Next() (want Want, more bool) {
+	at := &imp.at
+	return Want{From: at.Leaves, First: at.First, Size: at.Seal.Size, Edge: !at.Begun}, at.Leaves < at.Seal.Size
+}
+
+// Add verifies an untrusted batch against the certified root, and stores it. It returns [ErrBatch] if the batch is
+// wrong, and [ErrSnapshot] if its entries show that a session's record in the snapshot was wrong.
+func (imp *Import) Add(batch *Batch) error {
+	defer imp.txn.Reset()
+
+	if !imp.isNext(batch) {
+		return fmt.Errorf("%w: it has %d hashes and %d entries from index %d on",
+			ErrBatch, len(batch.Hashes), len(batch.Entries), batch.From)
+	}
+
+	log, err := imp.logBefore(batch)
+	if err != nil {
+		return err
+	}
+	if err := imp.appendLeaves(log, batch); err != nil {
+		return fmt.Errorf("%w: %w", ErrBatch, err)
+	}
+
+	for i, data := range batch.Entries {
+		if err := imp.survey(batch.From+int64(i), data); err != nil {
+			return err
+		}
+	}
+
+	next := imp.at
+	next.Begun = true
+	next.Leaves = batch.end()
+	return imp.commit(next)
+}
+
+// isNext reports whether a batch has the leaves that come next, with entries exactly from the first entry on.
+func (imp *Import) isNext(batch *Batch) bool {
+	at := &imp.at
+	follows := batch.From == at.Leaves
+	if !at.Begun {
+		follows = batch.From >= 0 && batch.From <= at.First && batch.From == inFullGroups(batch.From)
+	}
+	if items := batch.end() - batch.From; !follows || items == 0 || items > BatchItemsMax {
+		return false
+	}
+
+	if batch.From < at.First {
+		return len(batch.Entries) == 0 && batch.end() <= at.First
+	}
+	return len(batch.Hashes) == 0
+}
+
+// appendLeaves appends a batch to the transaction, and checks that the certified tree begins with the result.
+func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
+	for _, leaf := range batch.Hashes {
+		if err := log.AppendLeaf(imp.txn, leaf); err != nil {
+			return err
+		}
+	}
+	for _, entry := range batch.Entries {
+		if _, err := log.Append(imp.txn, entry); err != nil {
+			return err
+		}
+	}
+
+	root, err := log.Root()
+	if err != nil {
+		return err
+	}
+	return ledger.CheckConsistency(batch.Proof, imp.at.Seal.Size, imp.at.Seal.Root, log.Size(), root)
+}
+
+// logBefore returns the ledger to which a batch is appended. The first batch begins it, in the transaction.
+func (imp *Import) logBefore(batch *Batch) (*ledger.Log, error) {
+	if imp.at.Begun {
+		return ledger.Open(imp.st)
+	}
+
+	log, err := ledger.Begin(imp.txn, batch.From, batch.Edge, imp.at.First)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
+	}
+	cutRows(imp.txn, imp.at.First)
+	return log, nil
+}
