@@ -338,10 +338,14 @@ func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 
 	last := int64(0)
 	err = scan(ctx, v.snap, keyEpoch, func(key, value []byte) error {
+		if index, err := entryIndex(value); err != nil || index < v.Horizon() {
+			return err
+		}
 		last, err = v.checkEpoch(key, value)
 		return err
 	})
-	if err == nil && last != mk.Head().Epoch {
+	allExpired := last == 0 && v.Horizon() > 0
+	if err == nil && !allExpired && last != mk.Head().Epoch {
 		err = fmt.Errorf("%w: the last recorded epoch is %d, but the market has settled %d",
 			ErrDiverged, last, mk.Head().Epoch)
 	}

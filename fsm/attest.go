@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/mod/sumdb/note"
 
@@ -145,6 +147,12 @@ func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 		return "", err
 	}
 
+	if len(cmd.Over) > 0 {
+		if refusal := lock.moveTo(m.doc, cmd.Over, next); refusal != "" {
+			return refusal, nil
+		}
+	}
+
 	refusal, res.Repeated = extends(lock, next, cmd)
 	if refusal != "" || res.Repeated {
 		return refusal, nil
@@ -215,6 +223,29 @@ func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal R
 	return "", false
 }
 
+// moveTo replaces the locks up to a certified checkpoint by that checkpoint, before a vote for next.
+func (l *Lock) moveTo(doc *federation.Document, certified []byte, next *checkpoint.Checkpoint) RefusalReason {
+	over, err := OpenCheckpoint(doc, certified)
+	switch {
+	case err != nil || over.Origin != next.Origin:
+		return RefusedNote
+	case next.Size <= over.Size:
+		return RefusedSmaller
+	case next.TimeMillis < over.TimeMillis:
+		return RefusedTime
+	}
+
+	if l.Last.Size <= over.Size {
+		*l = Lock{Taken: l.Taken}
+	}
+	l.Taken = slices.DeleteFunc(l.Taken, func(note []byte) bool {
+		c, err := UnverifiedCheckpoint(note)
+		return err == nil && c.Size <= over.Size
+	})
+	l.Taken = append(l.Taken, certified)
+	return ""
+}
+
 func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 
 // certify records the certificate of one of this region's seals, which also covers the seals before it.
@@ -223,6 +254,17 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 	res.Number = cmd.Number
 	if m.doc == nil {
 		return RefusedNotBootstrapped, nil
+	}
+
+	var progress attestRecord
+	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &progress); err != nil {
+		return "", err
+	}
+
+	// Any seal before the newest certified one may be pruned, so the result must not depend on it.
+	if cmd.Number >= 0 && cmd.Number < progress.Next-1 {
+		res.Repeated = true
+		return "", nil
 	}
 
 	s, err := sealAt(m.enc, m.txn, cmd.Number)
@@ -237,10 +279,6 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 	}
 
 	res.Size = s.Size
-	var progress attestRecord
-	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &progress); err != nil {
-		return "", err
-	}
 	if cmd.Number < progress.Next {
 		res.Repeated = true
 		return "", nil
@@ -264,6 +302,13 @@ func CertificateBody(signed []byte) ([]byte, error) {
 		return nil, fmt.Errorf("read a certificate: %w", err)
 	}
 	return []byte(unverified.Note.Text), nil
+}
+
+// CertifiedNote returns the checkpoint note in a certificate: its body and its first signature, which is the origin's.
+func CertifiedNote(certificate []byte) []byte {
+	body, lines, _ := bytes.Cut(certificate, []byte("\n\n"))
+	line, _, _ := bytes.Cut(lines, []byte("\n"))
+	return slices.Concat(body, []byte("\n\n"), line, []byte("\n"))
 }
 
 // UnverifiedCheckpoint returns the checkpoint in a signed note or certificate. It verifies no signature.
@@ -290,6 +335,9 @@ func (m *Machine) ApplyCertificate(signed []byte) (*Attested, error) {
 	}
 
 	number, err := sealFrom(m.enc, m.txn, m.meta.Seals, 0, c.Size)
+	if errors.Is(err, ErrPruned) {
+		return res, nil
+	}
 	if err == nil {
 		res.Refusal, err = m.certify(&certifyCommand{Number: number, Note: signed}, res)
 	}

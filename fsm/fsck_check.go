@@ -18,8 +18,10 @@ type Progress func(stage string, done, total int64)
 
 // Check checks that the records of a store are consistent, without executing entries. It checks the ledger's hashes,
 // the rows, the state commitment, the sessions, the newest seal, the records of attestation, the documents and the
-// market. A node checks a received snapshot with it. The error names the first fault.
+// market. A node checks a received snapshot with it. The error names the first fault. The store may be pruned up to
+// the horizon.
 func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) error {
+	cfg.Archive = nil // it must not hide what the store lacks
 	m, err := Open(st, cfg)
 	if err != nil {
 		return err
@@ -49,6 +51,11 @@ func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
 	es, err := v.entries()
 	if err != nil {
 		return err
+	}
+
+	if es.first > v.Horizon() {
+		return fmt.Errorf("%w: the ledger begins at entry %d, but execution needs it from entry %d on",
+			ErrDiverged, es.first, v.Horizon())
 	}
 
 	visit := func(index int64, data []byte) error { return m.checkEntry(es, index, data) }
@@ -104,18 +111,32 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 		return nil
 	}
 
-	before, err := readRow(es, got.previous)
-	if err != nil || got.previous >= index || !before.moved || before.number != got.number-1 {
-		return errors.Join(
-			fmt.Errorf("%w: row %d does not lead to the session's previous entry", ErrDiverged, index),
-			err,
-		)
+	return m.checkLinks(es, entry, &got)
+}
+
+// checkLinks checks that the row of a step leads to the session's previous entry, and to the step's parent.
+func (m *Machine) checkLinks(es entries, entry *Entry, r *row) error {
+	// Execution follows no link across the horizon, and a snapshot does not give those.
+	linkedFrom := m.head.History.Horizon
+
+	if r.previous >= linkedFrom {
+		before, err := readRow(es, r.previous)
+		if err != nil || r.previous >= entry.Index || !before.moved || before.number != r.number-1 {
+			return errors.Join(
+				fmt.Errorf("%w: row %d does not lead to the session's previous entry", ErrDiverged, entry.Index),
+				err,
+			)
+		}
+	}
+	if r.parent < linkedFrom {
+		return nil
 	}
 
-	parent, err := readRow(es, got.parent)
+	parent, err := readRow(es, r.parent)
 	named, _ := session.ParseHash(entry.Envelope.Payload.StateHash)
 	if err != nil || parent.head() != shorten(named) {
-		return errors.Join(fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, index), err)
+		wrong := fmt.Errorf("%w: row %d does not lead to the parent of its step", ErrDiverged, entry.Index)
+		return errors.Join(wrong, err)
 	}
 	return nil
 }
@@ -161,22 +182,16 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 		return err
 	}
 
-	// Each session accounts for one bit of the activity map, and for one indexed step in every stepEvery.
+	// Each session that has not expired accounts for one bit of the activity map.
 	active := m.activity.count()
-	steps := int64(0)
 	if err := scan(ctx, view.snap, keySession, func(key, value []byte) error {
 		index, err := entryIndex(value)
-		if err == nil {
-			err = m.checkSession(es, key[1:], index)
-		}
-		if err != nil {
+		if err != nil || index < view.Horizon() {
 			return err
 		}
 
-		r, err := readRow(es, index)
 		active--
-		steps += int64(r.number / stepEvery)
-		return err
+		return m.checkSession(es, key[1:], index)
 	}); err != nil {
 		return err
 	}
@@ -185,19 +200,31 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 		return fmt.Errorf("%w: the activity map has %d more bits than there are sessions", ErrDiverged, active)
 	}
 
+	steps := int64(0)
+	if err := scanRows(view.snap, view.Horizon(), es.size, func(_ int64, r *row) {
+		if r.number > 0 && r.number%stepEvery == 0 {
+			steps++
+		}
+	}); err != nil {
+		return err
+	}
 	return checkStepIndex(ctx, view, es, steps)
 }
 
-// checkStepIndex checks that the index of steps has the given number of records, and that each names the right entry.
+// checkStepIndex checks that the index of steps has the given number of records since the horizon, and that each of
+// them names the right entry.
 func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error {
 	err := scan(ctx, v.snap, keyStep, func(key, value []byte) error {
-		steps--
 		id, number, found := bytes.Cut(key[1:], []byte{0})
 		index, err := entryIndex(value)
 		if err != nil || !found || len(number) != 8 {
 			return errors.Join(fmt.Errorf("%w: step %q is malformed", ErrDiverged, key), err)
 		}
+		if index < v.Horizon() {
+			return nil
+		}
 
+		steps--
 		e, err := es.entry(index)
 		if err != nil {
 			return err
@@ -219,6 +246,14 @@ func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.Seals == 0 {
 		return nil
+	}
+
+	first, err := v.FirstSeal()
+	if err != nil {
+		return err
+	}
+	if _, err := v.SealAt(first); err != nil {
+		return err
 	}
 
 	s, err := v.SealAt(v.meta.Seals - 1)

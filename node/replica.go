@@ -83,6 +83,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 
 	cfg.VerifyState = n.state.verify
+	cfg.SetsAside = n.state.setsAside
 	cfg.AskPeer = n.asker.Peer
 	cfg.Wall = n.cfg.Env.Wall
 	cfg.OnFailure = n.fail

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/consensus/member"
@@ -10,6 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/recall"
@@ -18,7 +20,8 @@ import (
 // state opens the node's state machine and has the current one.
 type state struct {
 	read.Current[readableMachine]
-	node *Node
+	node          *Node
+	incomingFirst atomic.Int64 // first entry of the state that was verified last
 }
 
 // sharedMachine is a state machine that others read through [state]. It reports new documents to the node.
@@ -151,7 +154,21 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 	cfg := s.machineConfig()
 	cfg.Observer = nil
 	applied, err = fsm.CheckApplied(ctx, st, cfg, progress)
+	if err != nil {
+		return 0, errors.Join(err, st.Close())
+	}
+
+	first, err := ledger.View{Reader: st}.First()
+	s.incomingFirst.Store(first)
 	return applied, errors.Join(err, st.Close())
+}
+
+// setsAside reports whether the verified state lacks entries of the old one, though this voter was told to keep all.
+func (s *state) setsAside(old *fsm.View) (bool, error) {
+	first, err1 := old.Ledger().First()
+	size, err2 := old.Ledger().Size()
+	losesEntries := first < min(size, s.incomingFirst.Load())
+	return losesEntries && !s.node.cfg.Keep.Prunes(true), errors.Join(err1, err2)
 }
 
 // sharedMember is a member's state whose views are counted. It reports new documents and patterns to the node.

@@ -111,6 +111,7 @@ func New(cfg Config) (*Region, error) {
 		failed:          region.Failed,
 		onConfiguration: region.onConfiguration,
 		onApplied:       region.onApplied,
+		onReplacing:     region.setAside,
 		onOpened:        region.onStateOpened,
 		onCopied:        func(dir string) error { return region.texts.LinkTo(dir) },
 	}

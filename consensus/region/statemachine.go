@@ -54,6 +54,8 @@ type replica struct {
 	// onOpened is called with a newly opened state, and onCopied with the directory of a new copy.
 	onOpened func(StateMachine) error
 	onCopied func(dir string) error
+	// onReplacing is called with the state that a received snapshot is about to replace.
+	onReplacing func(StateMachine) error
 
 	mu    sync.RWMutex
 	state StateMachine // nil while it is being replaced and after it is closed
@@ -271,6 +273,9 @@ func (r *replica) restore(id string) error {
 
 	if r.state == nil {
 		return ErrClosed
+	}
+	if err := r.onReplacing(r.state); err != nil {
+		return fmt.Errorf("set the old state aside: %w", err)
 	}
 	if err := r.state.Close(); err != nil {
 		return fmt.Errorf("close the state: %w", err)

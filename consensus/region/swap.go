@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/bizra/bizra/fsm"
 )
 
 // A received snapshot replaces the state in these steps. Each is durable before the next begins.
@@ -150,4 +152,33 @@ func (s *snapshots) replaceState(incoming string) error {
 	}
 
 	return s.disk.rename(incoming, s.stateDir)
+}
+
+// setAside keeps a copy of a state before step 1, if [Config.SetsAside] says so.
+func (r *Region) setAside(old StateMachine) error {
+	if r.cfg.SetsAside == nil {
+		return nil
+	}
+	if wanted, err := fsm.Query(old, r.cfg.SetsAside); err != nil || !wanted {
+		return err
+	}
+
+	aside := r.path(fmt.Sprintf("%s.until-%d", stateName, old.Size()))
+	if done, err := exists(aside); err != nil || done {
+		return err
+	}
+
+	// The next start removes a copy with this name, so an unfinished one never counts as done.
+	s := r.snapshots
+	unfinished := s.path(replacedName)
+	if err := s.removeCopy(unfinished); err != nil {
+		return err
+	}
+	if err := old.Checkpoint(unfinished); err != nil {
+		return err
+	}
+
+	s.logger.Warn("the leader has pruned entries that this voter keeps, so the old state is set aside; "+
+		"give all voters the same --keep", "folder", aside, "entries", old.Size())
+	return s.disk.rename(unfinished, aside)
 }

@@ -2,6 +2,7 @@ package voters
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -166,6 +168,9 @@ func (s *Seals) refresh() error {
 		newest := v.Seals() - 1
 		for n := max(s.newest+1, newest-sealsKept+1, 0); n <= newest; n++ {
 			seal, err := v.SealAt(n)
+			if errors.Is(err, fsm.ErrPruned) {
+				continue
+			}
 			if err != nil {
 				return err
 			}

@@ -216,7 +216,7 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 	var sums []SealSum
 	for _, n := range slices.Compact(numbers) {
 		seal, err := v.SealAt(n)
-		if errors.Is(err, fsm.ErrNotFound) {
+		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, fsm.ErrPruned) {
 			continue
 		}
 		if err != nil {

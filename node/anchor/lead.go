@@ -175,6 +175,11 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 	}
 
 	root, err := v.Ledger().Root(last.Size)
+	if errors.Is(err, fsm.ErrPruned) {
+		// This is no refusal, because that node of the parent may be behind, or may lie.
+		return fmt.Errorf("the parent's last anchor has %d entries, and only a node with --archive can prove that "+
+			"the ledger extends them: %w", last.Size, err)
+	}
 	if err != nil || last.Index < 0 || fmt.Sprintf("%x", root[:]) != last.Root {
 		return fmt.Errorf("%w: the ledger has forked: it does not continue the %d entries that entry %d of the "+
 			"parent anchors. Find out who has the region's keys, or whether it lost entries; %s",

@@ -40,7 +40,7 @@ func (s *Status) Size(v *fsm.View) (int64, error) {
 		return v.CertifiedSize()
 	}
 	if root, err := v.Ledger().Root(s.Parent.RootSize); err != nil || root != s.root {
-		return 0, nil //nolint:nilerr // a member may have discarded the ledger for which it got the chain
+		return 0, nil //nolint:nilerr // the node may have discarded or pruned the ledger for which it got the chain
 	}
 	return s.Parent.RootSize, nil
 }
@@ -92,6 +92,10 @@ func (r *Relay) accept(status *Status, data []byte) error {
 	err = fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		doc, err1 := v.Document()
 		root, err2 := v.Ledger().Root(own.Checkpoint.Size)
+		if errors.Is(err2, fsm.ErrPruned) {
+			return fmt.Errorf("the chain is too old to compare with this ledger: %w", err2)
+		}
+
 		isThisChild := err1 == nil && err2 == nil && own.Child == status.Parent.Name
 		if !isThisChild || own.Checkpoint.Origin != doc.Origin(r.cfg.Region) || own.Checkpoint.Root != root {
 			return errors.New("the chain does not lead to this ledger")

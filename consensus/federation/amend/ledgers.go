@@ -116,6 +116,10 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 			return errors.Join(errMirrorShort, err)
 		}
 		same, err := fsm.Keeps(k, v.Ledger())
+		if errors.Is(err, fsm.ErrPruned) {
+			return fmt.Errorf("the %d entries that region %s keeps are too old to compare: restore it from a newer "+
+				"backup, or let it begin a new ledger: %w", k.Entries, region, err)
+		}
 		if err == nil && !same {
 			err = fmt.Errorf("the ledger of region %s does not begin with the %d entries that the document keeps",
 				region, k.Entries)

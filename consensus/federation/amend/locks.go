@@ -249,6 +249,10 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pen
 
 		// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
 		err := l.Read(origin, func(v *fsm.View) error {
+			if err := h.replacePruned(origin, v); err != nil {
+				return err
+			}
+
 			selected, ok = h.locksOn(origin, func(c *checkpoint.Checkpoint) bool {
 				root, err := v.Ledger().Root(c.Size)
 				return err == nil && root == c.Root
@@ -266,6 +270,30 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pen
 		}
 	}
 	return notes, pending
+}
+
+// replacePruned replaces each reported checkpoint that is older than the mirror's hashes by the checkpoint of the
+// mirror's certificate. That one is larger, so it extends every certificate that they protect. Otherwise each would
+// fill a place for ever, like a fork.
+func (h *handover) replacePruned(origin string, mirror *fsm.View) error {
+	seal, certificate, err := mirror.NewestCertificate()
+	if err != nil || seal == nil || seal.Origin != h.doc.Origin(origin) {
+		return err
+	}
+
+	firstHash, err := mirror.Ledger().FirstHash()
+	if err != nil {
+		return err
+	}
+
+	for _, r := range h.reports {
+		for i, note := range r.notes[origin] {
+			if c, err := fsm.UnverifiedCheckpoint(note); err == nil && c.Size < firstHash {
+				r.notes[origin][i] = fsm.CertifiedNote(certificate)
+			}
+		}
+	}
+	return nil
 }
 
 // lock is a reported checkpoint with a valid signature of its origin.

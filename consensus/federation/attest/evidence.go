@@ -20,14 +20,14 @@ func (m *Machine) currentDocument(c *checkpoint.Checkpoint) bool {
 func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
 	var notes [][]byte
 	if r.certificate != nil {
-		notes = append(notes, checkpointOf(r.certificate))
+		notes = append(notes, fsm.CertifiedNote(r.certificate))
 	}
 	if r.self {
 		for _, s := range m.own.seals {
 			notes = append(notes, s.note)
 		}
 		if m.own.certificate != nil {
-			notes = append(notes, checkpointOf(m.own.certificate))
+			notes = append(notes, fsm.CertifiedNote(m.own.certificate))
 		}
 	}
 
@@ -40,13 +40,6 @@ func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
 
 	// Checkpoints under a retired key prove nothing.
 	return slices.DeleteFunc(all, func(n signed) bool { return !m.currentDocument(&n.Checkpoint) }), nil
-}
-
-// checkpointOf returns the checkpoint note in a certificate: its body and its first signature, which is the origin's.
-func checkpointOf(certificate []byte) []byte {
-	body, lines, _ := bytes.Cut(certificate, []byte("\n\n"))
-	line, _, _ := bytes.Cut(lines, []byte("\n"))
-	return slices.Concat(body, []byte("\n\n"), line, []byte("\n"))
 }
 
 // findEvidence looks for two contradicting checkpoints among more and those that the region signed before. It reports
@@ -113,7 +106,7 @@ func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.E
 	matched := int64(0)
 	if last := r.votedSize(); last > 0 && last <= size {
 		same, err := sameRoot(mirror, &r.votes[len(r.votes)-1].Checkpoint)
-		if err != nil {
+		if err != nil && !errors.Is(err, fsm.ErrPruned) {
 			return nil, err
 		}
 		if same {
@@ -130,11 +123,13 @@ func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.E
 
 		isThis := func(vote signed) bool { return vote.Checkpoint == n.Checkpoint }
 		inLedger := n.Size <= matched && slices.ContainsFunc(r.votes, isThis)
+		var err error
 		if !inLedger {
 			inLedger, err = sameRoot(mirror, &n.Checkpoint)
 		}
 
 		switch {
+		case errors.Is(err, fsm.ErrPruned): // the ledger proves nothing about this one
 		case err != nil:
 			return nil, err
 		case !inLedger && firstAbsent == nil:
@@ -223,7 +218,7 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 	err = m.readMirror(r, func(v *fsm.View) error {
 		same, err := sameRoot(v, c)
 		switch {
-		case errors.Is(err, ledger.ErrOutOfRange):
+		case errors.Is(err, ledger.ErrOutOfRange), errors.Is(err, fsm.ErrPruned):
 			return nil
 		case same:
 			is = agrees
@@ -242,6 +237,6 @@ func (m *Machine) alarmContradiction(r *region, s *Statement, kind AlarmKind, de
 	}
 	r.conflicting = s.Note
 	m.emit(Alarm{kind, r.name, fmt.Sprintf("size %d: %s", s.Checkpoint.Size, detail)})
-	_, err := m.findEvidence(r, signed{checkpointOf(s.Note), *s.Checkpoint})
+	_, err := m.findEvidence(r, signed{fsm.CertifiedNote(s.Note), *s.Checkpoint})
 	return err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
 // loadCertified reads how far this region's ledger is certified, and forgets the checkpoints that are covered.
@@ -206,17 +207,26 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 
 	// No checkpoint of this size waits for a certificate, so compare with the applied seals.
 	var contradicts bool
-	err := m.read(func(v *fsm.View) error {
-		number, err := v.SealFrom(stmt.Checkpoint.Size)
-		if err != nil || number == v.Seals() {
-			return err // not applied yet
-		}
-		seal, err := v.SealAt(number)
-		contradicts = err == nil && !bytes.Equal(seal.Body(), stmt.Checkpoint.Body())
+	err := m.read(func(v *fsm.View) (err error) {
+		contradicts, err = contradictsSeals(v, stmt.Checkpoint)
 		return err
 	})
 	if err == nil && contradicts {
 		err = m.alarmContradiction(m.regions[m.cfg.Region], stmt, AlarmForked, forked)
 	}
 	return contradicts, err
+}
+
+// contradictsSeals reports whether the state shows that this region did not seal a checkpoint.
+func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
+	number, err := v.SealFrom(c.Size)
+	if errors.Is(err, fsm.ErrPruned) {
+		return otherRoot(v, c) // hashes are kept longer than seals
+	}
+	if err != nil || number == v.Seals() {
+		return false, err // not applied yet
+	}
+
+	seal, err := v.SealAt(number)
+	return err == nil && !bytes.Equal(seal.Body(), c.Body()), err
 }

@@ -158,6 +158,9 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	// The region does not sign what it sealed under an earlier document any more.
 	leastSize := max(r.votedSize()+1, r.certified.Size+1, r.takenSize())
 	number, err := v.SealUnder(m.cfg.Document.Version, leastSize)
+	if errors.Is(err, fsm.ErrPruned) {
+		number, err = m.skipCertified(r, v, leastSize)
+	}
 	if err != nil {
 		return err
 	}
@@ -171,6 +174,18 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 
 	r.wants = seal != nil
 	return m.voteOnNotes(r, v, seal, executed)
+}
+
+// skipCertified drops the checkpoints that the mirror's certificate covers, and returns the next seal to vote for.
+// After state sync, the mirror can have a newer certificate than this machine has received, and no earlier seal.
+func (m *Machine) skipCertified(r *region, mirror *fsm.View, leastSize int64) (number int64, err error) {
+	certified, err := mirror.CertifiedSize()
+	if err != nil {
+		return 0, err
+	}
+
+	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= certified })
+	return mirror.SealUnder(m.cfg.Document.Version, max(leastSize, certified+1))
 }
 
 // voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
@@ -219,43 +234,12 @@ const refusedUnsealed = "unsealed"
 
 // proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
 func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) error {
-	if origin.certified.Size > 0 {
-		same, err := sameRoot(mirror, &origin.certified)
-		if err != nil {
-			return err
-		}
-		if !same {
-			return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending,
-				"it does not extend the attested checkpoint")
-		}
-	}
-
-	var proof []ledger.Hash
-	if origin.votedSize() > 0 {
-		last := &origin.votes[len(origin.votes)-1].Checkpoint
-		same, err := sameRoot(mirror, last)
-		if err != nil {
-			return err
-		}
-		if !same {
-			return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending,
-				"it does not extend the checkpoint that this region voted for")
-		}
-		if next.TimeMillis < last.TimeMillis {
-			return m.refuse(origin, &next.Checkpoint, certificate.RefusedTime,
-				"its log time is before that of the checkpoint that this region voted for")
-		}
-		if proof, err = mirror.Ledger().ConsistencyProof(last.Size, next.Size); err != nil {
-			return err
-		}
-	}
-
-	taken, refusal, err := takenProofs(origin, mirror, next)
+	code, detail, err := origin.objection(mirror, next)
 	if err != nil {
 		return err
 	}
-	if refusal != "" {
-		return m.refuse(origin, &next.Checkpoint, certificate.RefusedNotExtending, refusal)
+	if code != "" {
+		return m.refuse(origin, &next.Checkpoint, code, detail)
 	}
 
 	rateLimited := origin.votedUntil > m.now+(VotesAtOnce-1)*VoteMillis
@@ -263,10 +247,15 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return nil
 	}
 
+	command, err := m.encodeVote(origin, mirror, next)
+	if err != nil || command == nil {
+		return err
+	}
+
 	origin.votedUntil = max(origin.votedUntil, m.now) + VoteMillis
 	origin.voted = proposal{next.Size, m.now}
 	m.emit(Propose{
-		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof, taken...),
+		Command:   command,
 		Statement: fsm.StatedVote,
 		Origin:    origin.name,
 		Size:      next.Size,
@@ -275,25 +264,91 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 	return nil
 }
 
-// takenProofs proves that a checkpoint extends those that the region took over, or says why it does not.
-func takenProofs(r *region, v *fsm.View, n signed) (proofs []tlog.TreeProof, refusal string, err error) {
-	for i := range r.taken {
-		c := &r.taken[i].Checkpoint
-		if same, err := sameRoot(v, c); err != nil || !same {
-			return nil, "it does not extend a checkpoint that another region is bound to", err
+// objection returns why this region must not vote for a checkpoint of the mirror's ledger, or no code.
+func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, err error) {
+	if r.certified.Size > 0 {
+		if other, err := otherRoot(mirror, &r.certified); err != nil || other {
+			return certificate.RefusedNotExtending, "it does not extend the attested checkpoint", err
 		}
-		proof, err := v.Ledger().ConsistencyProof(c.Size, n.Size)
-		if err != nil {
-			return nil, "", err
-		}
-		proofs = append(proofs, proof)
 	}
-	return proofs, "", nil
+
+	if r.votedSize() > 0 {
+		last := &r.votes[len(r.votes)-1].Checkpoint
+		if other, err := otherRoot(mirror, last); err != nil || other {
+			return certificate.RefusedNotExtending, "it does not extend the checkpoint that this region voted for", err
+		}
+		if next.TimeMillis < last.TimeMillis {
+			const detail = "its log time is before that of the checkpoint that this region voted for"
+			return certificate.RefusedTime, detail, nil
+		}
+	}
+
+	for i := range r.taken {
+		if other, err := otherRoot(mirror, &r.taken[i].Checkpoint); err != nil || other {
+			const detail = "it does not extend a checkpoint that another region is bound to"
+			return certificate.RefusedNotExtending, detail, err
+		}
+	}
+	return "", "", nil
+}
+
+// encodeVote returns the command of a vote, with proofs that the checkpoint extends the region's locks. It returns nil
+// if the checkpoint needs no vote.
+func (m *Machine) encodeVote(origin *region, mirror *fsm.View, next signed) ([]byte, error) {
+	command, err := m.encodeVoteOver(signed{}, origin, mirror.Ledger(), next)
+	if !errors.Is(err, fsm.ErrPruned) {
+		return command, err
+	}
+
+	// The region was away, or slower than the quorum, for longer than hashes are kept. A mirror lacks only hashes that
+	// its certificate covers, so the certificate can replace those locks.
+	seal, note, err := mirror.NewestCertificate()
+	if err != nil || seal == nil || next.Size <= seal.Size {
+		return nil, err
+	}
+	return m.encodeVoteOver(signed{fsm.CertifiedNote(note), *seal.Checkpoint()}, origin, mirror.Ledger(), next)
+}
+
+// encodeVoteOver makes the proofs for [fsm.EncodeVoteOver]. If certified is zero, it replaces no lock.
+func (m *Machine) encodeVoteOver(certified signed, origin *region, mirror ledger.View, next signed) ([]byte, error) {
+	var failed error
+	proveFrom := func(size int64) tlog.TreeProof {
+		proof, err := mirror.ConsistencyProof(size, next.Size)
+		failed = cmp.Or(failed, err)
+		return proof
+	}
+
+	var proof tlog.TreeProof
+	if origin.votedSize() > certified.Size {
+		proof = proveFrom(origin.votedSize())
+	}
+
+	var taken []tlog.TreeProof
+	for i := range origin.taken {
+		if size := origin.taken[i].Size; certified.note == nil || size > certified.Size {
+			taken = append(taken, proveFrom(size))
+		}
+	}
+	if certified.note != nil {
+		taken = append(taken, proveFrom(certified.Size))
+	}
+
+	return fsm.EncodeVoteOver(certified.note, origin.name, m.cfg.Document.Version, next.note, proof, taken...), failed
 }
 
 func sameRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
-	root, err := v.Ledger().Root(c.Size)
-	return root == ledger.Hash(c.Root), err
+	// Another region chooses the size, so it must not make this goroutine wait for the archive.
+	root, err := v.Ledger().Local().Root(c.Size)
+	return err == nil && root == ledger.Hash(c.Root), err
+}
+
+// otherRoot reports whether a ledger is known to contradict a checkpoint. Where it is pruned, it contradicts none.
+func otherRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
+	same, err := sameRoot(v, c)
+	if errors.Is(err, fsm.ErrPruned) {
+		return false, nil
+	}
+	return err == nil && !same, err
 }
 
 // refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a

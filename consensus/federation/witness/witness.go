@@ -198,7 +198,14 @@ func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
 	if done || !listed || to.known > req.c.Size {
 		return nil, nil
 	}
-	if req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size); err != nil {
+
+	req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size)
+	if errors.Is(err, fsm.ErrPruned) {
+		err = fmt.Errorf("it last cosigned %d entries, and only a node with --archive can prove that the ledger "+
+			"extends them: %w", to.known, err)
+		to.known = 0 // ask again, because another node may bring it up to date
+	}
+	if err != nil {
 		return nil, err
 	}
 
