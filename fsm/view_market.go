@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -118,6 +119,9 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 
 		for i := len(records) - 1; i >= 0 && len(all) < countMax; i-- {
 			e, err := v.epochAt(records[i])
+			if errors.Is(err, ErrPruned) {
+				return all, nil // this record and the older ones are about to be deleted
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -189,6 +189,9 @@ func (v view) chainOf(
 	}
 
 	e, err := v.Entry(newest)
+	if errors.Is(err, fsm.ErrPruned) {
+		return nil, nil // the child was idle for long; an error would stop its next anchor
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -203,6 +206,9 @@ func (v view) chainOf(
 	}
 
 	b, err := standing.Bundle(v.View, newest)
+	if errors.Is(err, fsm.ErrPruned) {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
