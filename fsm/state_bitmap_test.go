@@ -29,10 +29,10 @@ func TestActivity(t *testing.T) {
 	most := 0
 	rapid.Check(t, func(t *rapid.T) {
 		a, plain, st := &activity{}, []byte{}, store.NewMemory()
-		size := int64(0)
+		var size, horizon int64
 		for range rapid.IntRange(1, 20).Draw(t, "rounds") {
 			for range rapid.IntRange(1, 30).Draw(t, "changes") {
-				index := rapid.Int64Range(0, size).Draw(t, "index")
+				index := rapid.Int64Range(horizon, size).Draw(t, "index")
 				if rapid.Bool().Draw(t, "next") {
 					size += rapid.Int64Range(1, 3000).Draw(t, "distance")
 					index = size
@@ -53,6 +53,14 @@ func TestActivity(t *testing.T) {
 				}
 			}
 
+			txn := store.NewTxn(st)
+			if rapid.Bool().Draw(t, "expire") {
+				horizon = rapid.Int64Range(horizon, size).Draw(t, "horizon")
+				a.forget(txn, horizon)
+				clear(plain[:horizon/8])
+				plain[horizon/8] &^= 1<<(horizon%8) - 1
+			}
+
 			var chunks [][]byte
 			for b := plain; len(b) > 0; b = b[ChunkBytes:] {
 				chunks = append(chunks, b[:ChunkBytes])
@@ -64,23 +72,22 @@ func TestActivity(t *testing.T) {
 				t.Fatalf("root %v of %d chunks", root, len(chunks))
 			}
 
-			at := rapid.IntRange(0, len(chunks)-1).Draw(t, "chunk")
+			at := rapid.IntRange(a.first, len(chunks)-1).Draw(t, "chunk")
 			if err := ledger.CheckInclusion(a.path(int64(at)*chunkEntries), int64(len(chunks)), root, int64(at), ledger.LeafHash(chunks[at])); err != nil {
 				t.Fatal(err)
 			}
 
-			txn := store.NewTxn(st)
 			a.save(txn)
 			if err := st.Commit(txn.Writes()); err != nil {
 				t.Fatal(err)
 			}
 
-			again, err := loadActivity(st, 0)
+			again, err := loadActivity(st, horizon)
 			if err != nil || again.root() != root || again.count() != a.count() {
 				t.Fatalf("stored and read again it has %d bits: %v", again.count(), err)
 			}
 
-			for i, c := range chunks {
+			for i, c := range chunks[a.first:] {
 				if !bytes.Equal(again.chunks[i].bits[:], c) {
 					t.Fatalf("chunk %d is read as %x", i, again.chunks[i].bits)
 				}

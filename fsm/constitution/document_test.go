@@ -36,6 +36,7 @@ func TestDefault(t *testing.T) {
 	if c.Limits != (constitution.Limits{
 		RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
 		ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
+HistoryDays: 30, MemoriesPerOwner: 100_000,
 	}) {
 		t.Errorf("limits %+v", c.Limits)
 	}
@@ -310,6 +311,8 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				ProofsPerDay:             quota.Draw(rt, "proofs a day"),
 				BytesPerMinute:           quota.Draw(rt, "bytes a minute"),
 				BytesPerDay:              1 << 50,
+HistoryDays: rapid.Int64Range(2, 3650).Draw(rt, "history"),
+MemoriesPerOwner: quota.Draw(rt, "memories"),
 			},
 			Breaker: constitution.Breaker{
 				After:              1,

@@ -108,7 +108,7 @@ const ofOtherActions = `SUCCESS REJECT_QUORUM_FAILED REJECT_ADL_GINI_EXCEEDED RE
 	operators-only operators-too-few cosigners-expired agent-exists agent-unknown agent-revoked key-taken owner-differs
 	voter-exists voter-unknown voter-id-spent too-many-voters last-voter needs-quorum one-region version-not-next
 	self-registered document-differs
-	memory-unknown memory-exists memory-expired memory-scope-differs memory-gone memory-history-full
+	memory-unknown memory-exists memory-expired memory-scope-differs memory-gone memory-history-full memory-limit-reached
 	memory-of-another-owner memory-of-another-team rules-changed rules-not-newer
 	child-exists child-unknown child-removed too-many-children child-too-large child-too-many-regions child-is-parent
 	children-only child-key-differs child-version-not-next child-adoption-invalid child-adoptions-spent child-quota

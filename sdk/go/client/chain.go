@@ -27,6 +27,9 @@ import (
 //     again.
 //  5. Give the results to [Chain.Take], and act on the [StepStatus] of each step.
 //
+// The region remembers envelopes for limits.history_days. After that, one whose receipt was lost counts as [Dead]. Its
+// step is then recorded twice, which is better than never.
+//
 // The zero Chain is that of a session that is not open yet. Its first step must be a session.open.
 type Chain[T any] struct {
 	tip      Tip // newest node that the region is known to have

@@ -34,7 +34,7 @@ const idleRoundsMax = 4
 // result. A Recorder is safe for concurrent use, but runs one action at a time.
 //
 // After an error, the recorder keeps the steps that it could not record, and its next call records each of them exactly
-// once. It keeps them in memory only.
+// once. It keeps them in memory only. If its session expires after limits.history_days, it opens it again.
 type Recorder struct {
 	client *Client
 	signer Sender
@@ -139,7 +139,10 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 	if _, refused := errors.AsType[*pci.Reject](err); refused || call.head == "" {
 		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that
 		// never ran.
-		r.queue = nil
+		r.queue = slices.DeleteFunc(r.queue, func(s *step) bool { return s.payload.Builds() })
+		for _, opening := range r.queue {
+			opening.head = ""
+		}
 		if len(r.chain.Pending()) > 0 {
 			r.chain.Reset(r.chain.Tip())
 		}
@@ -400,5 +403,19 @@ func (r *Recorder) refresh(ctx context.Context) error {
 
 	r.known = known
 	r.chain.Reset(tip)
+
+	// A session that has expired is opened again.
+	opensNext := len(r.queue) > 0 && !r.queue[0].payload.Builds()
+	if errors.Is(err, ErrNotFound) && !opensNext {
+		return r.queueOpening()
+	}
 	return nil
+}
+
+func (r *Recorder) queueOpening() error {
+	payload, err := Opening(r.id)
+	if err == nil {
+		r.queue = slices.Insert(r.queue, 0, &step{payload: payload, own: true})
+	}
+	return err
 }

@@ -23,6 +23,7 @@ type recording struct {
 	t      *testing.T
 	client *client.Client
 	signer client.Sender
+proxy atomic.Pointer[httputil.ReverseProxy]
 	silent atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
 }
 
@@ -44,8 +45,9 @@ func newRecording(t *testing.T) *recording {
 		t.Fatal(err)
 	}
 
-	proxy := httputil.NewSingleHostReverseProxy(address)
+	r.proxy.Store(httputil.NewSingleHostReverseProxy(address))
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+proxy := r.proxy.Load()
 		giveUp := r.silent.Load()
 		if giveUp == nil || q.Method != http.MethodPost {
 			proxy.ServeHTTP(w, q)
@@ -209,5 +211,18 @@ func TestRecorderTakesUpASession(t *testing.T) {
 	}
 	if _, err := first.Do(t.Context(), command("make"), succeeds); err != nil {
 		t.Errorf("the first process goes on: %v", err)
+	}
+}
+
+func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
+	r := newRecording(t)
+	recorder := r.open("idle")
+
+	// A region that never had the session answers as one in which it has expired.
+	r.proxy.Store(newRecording(t).proxy.Load())
+	act := client.Action{Operation: "list", Type: "read", Description: "lists the files of the project"}
+	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
+	if err != nil || receipt.Session != "idle" {
+		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
 	}
 }
