@@ -149,21 +149,21 @@ func (m *Machine) moveHashHorizon() error {
 
 // expireOldestDay moves the horizon by one day, or sets WaitsMillis.
 func (m *Machine) expireOldestDay() error {
-	h := &m.head.History
+	past := &m.head.History
 	var spans []span
-	lower, upper := stateRange(spansOf(h.Oldest))
+	lower, upper := stateRange(spansOf(past.Oldest))
 	err := m.txn.Scan(m.st, lower, upper, func(_, value []byte) error {
 		spans = append(spans, span{})
 		return m.enc.dec.Unmarshal(value, &spans[len(spans)-1])
 	})
 	if err != nil {
-		return fmt.Errorf("read day %d of the history: %w", h.Oldest, err)
+		return fmt.Errorf("read day %d of the history: %w", past.Oldest, err)
 	}
 
 	// The clocks were ahead on that day, so its floor would refuse correct proofs.
 	for _, s := range spans {
 		if s.Policy == m.limits.PolicyHash && s.SignedMillis+dayMillis > m.clock {
-			h.WaitsMillis = s.SignedMillis + dayMillis
+			past.WaitsMillis = s.SignedMillis + dayMillis
 			return nil
 		}
 	}
@@ -177,14 +177,14 @@ func (m *Machine) expireOldestDay() error {
 			return err
 		}
 
-		m.txn.Delete(stateKeyOf(spansOf(h.Oldest), s.Policy))
-		h.Horizon = max(h.Horizon, s.End)
-		h.HorizonMillis = max(h.HorizonMillis, s.EndMillis)
+		m.txn.Delete(stateKeyOf(spansOf(past.Oldest), s.Policy))
+		past.Horizon = max(past.Horizon, s.End)
+		past.HorizonMillis = max(past.HorizonMillis, s.EndMillis)
 	}
 
-	h.Oldest++
-	h.Sweeping = true
-	return save(m.enc, m.txn, indexedKey(stateExpired, h.Oldest-1), h.Horizon)
+	past.Oldest++
+	past.Sweeping = true
+	return save(m.enc, m.txn, indexedKey(stateExpired, past.Oldest-1), past.Horizon)
 }
 
 func (m *Machine) floorOf(policyHash string) (millis int64, err error) {

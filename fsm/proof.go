@@ -563,31 +563,31 @@ func (m *Machine) appendOwn(kind string, logTime int64, out Outcome) error {
 }
 
 // append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
-func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
+func (m *Machine) append(entry *Entry, c *change) (Receipt, error) {
 	defer m.leave(m.enter(LayerLedger))
 
-	e.AheadMillis = e.TimeMillis - m.clock
-	m.written = e.AppendCanonical(m.written[:0])
+	entry.AheadMillis = entry.TimeMillis - m.clock
+	m.written = entry.AppendCanonical(m.written[:0])
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
-		return Receipt{}, fmt.Errorf("append entry %d: %w", e.Index, err)
+		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
-	if e.lasting() {
-		m.txn.Set(keptKey(e.Index), m.written)
+	if entry.lasting() {
+		m.txn.Set(keptKey(entry.Index), m.written)
 	}
 
-	r := rowOf(e)
-	m.writeChange(c, e.Index, &r)
+	r := rowOf(entry)
+	m.writeChange(c, entry.Index, &r)
 	m.row = r.appendTo(m.row[:0])
-	m.txn.Set(numbered(keyRow, e.Index), m.row)
+	m.txn.Set(numbered(keyRow, entry.Index), m.row)
 	m.recent = append(m.recent, r)
 
 	before := m.head.TimeMillis
-	m.head.TimeMillis = e.TimeMillis
-	m.head.AheadMillis = e.AheadMillis
-	if e.Envelope == nil {
+	m.head.TimeMillis = entry.TimeMillis
+	m.head.AheadMillis = entry.AheadMillis
+	if entry.Envelope == nil {
 		return Receipt{}, nil
 	}
 
-	m.nonces.add(r.nonce, e.Index, e.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
-	return e.receipt(m.policy), nil
+	m.nonces.add(r.nonce, entry.Index, entry.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
+	return entry.receipt(m.policy), nil
 }
