@@ -29,6 +29,9 @@ func (s *Store) Forbid(all []fsm.Erasure) {
 // in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an error,
 // no file of this store contains an erased text.
 func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
+s.overwriting.Lock()
+defer s.overwriting.Unlock()
+
 	s.Forbid(all)
 	if len(all) == 0 {
 		return 0, nil
@@ -62,7 +65,7 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 		count += n
 		if one.sealed {
 			s.mu.Lock()
-			s.segments[i].sums = sums // segments are only appended
+			s.segments[i].sums = sums // no segment is pruned during an erasure
 			s.mu.Unlock()
 		}
 	}

@@ -58,17 +58,28 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 		return err
 	}
 
-	b := log.Extensions
+	place, err := placeOf(log)
+	if err != nil {
+		return err
+	}
+	log.Extensions, err = l.Texts.Read(place)
+	return err
+}
+
+// placeOf returns the place that a stored entry names. It is empty if the entry has no texts.
+func placeOf(stored *raft.Log) (Place, error) {
+	b := stored.Extensions
+	if len(b) == 0 {
+		return Place{}, nil
+	}
 	if len(b) != placeBytes {
-		return fmt.Errorf("entry %d of the log names texts in %d bytes, not %d", index, len(b), placeBytes)
+		return Place{}, fmt.Errorf("entry %d of the log names texts in %d bytes, not %d",
+			stored.Index, len(b), placeBytes)
 	}
 
-	var err error
-	log.Extensions, err = l.Texts.Read(Place{
+	return Place{
 		Segment: binary.BigEndian.Uint32(b),
 		Offset:  binary.BigEndian.Uint32(b[4:]),
 		Length:  binary.BigEndian.Uint32(b[8:]),
-	})
-
-	return err
+	}, nil
 }

@@ -24,8 +24,9 @@ import (
 const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
 CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
--- proofs of five minutes
-CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, PRIMARY KEY (slot, gate)) WITHOUT ROWID;
+-- proofs of five minutes, and the newest entry among them
+CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, newest INTEGER NOT NULL,
+	PRIMARY KEY (slot, gate)) WITHOUT ROWID;
 CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 	active INTEGER NOT NULL, denied INTEGER NOT NULL);
 `
@@ -89,7 +90,7 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	}
 	groups := map[group][]int64{}
 	counts := map[slot]int64{}
-	sessions := map[string]wire.ActiveSession{}
+	newest := map[slot]int64{}
 	for i := range list {
 		entry := &list[i]
 		gate := string(entry.Gate)
@@ -110,23 +111,11 @@ func (w *Writer) addEntries(list []wire.Entry) {
 
 		// Only the actions of proofs have a dot in their names.
 		if strings.Contains(entry.Action, ".") {
-			counts[slot{slotOf(entry.Recorded().Time()), gate}]++
-		}
-
-		// Proofs that were denied before a session opened are not its steps, so its count starts again.
-		if entry.Action == action.SessionOpen && gate == "" {
-			w.exec(`INSERT OR REPLACE INTO sessions VALUES (?, ?, ?, 0)`, entry.Index, entry.Session, int64(entry.Time))
-			delete(sessions, entry.Session)
-		} else if entry.Session != "" {
-			s := sessions[entry.Session]
-			s.Newest = entry.Index
-			s.Active = entry.Time
-			if gate != "" {
-				s.Denied++
-			}
-			sessions[entry.Session] = s
-		}
-	}
+key := slot{slotOf(entry.Recorded().Time()), gate}
+counts[key]++
+newest[key] = entry.Index
+}
+}
 
 	for g, indexes := range groups {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
@@ -137,18 +126,54 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	}
 
 	for c, n := range counts {
-		w.exec(`INSERT INTO gates VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.gate, n)
-	}
+w.exec(`INSERT INTO gates VALUES (?, ?, ?3, ?4) ON CONFLICT DO UPDATE SET n = n + ?3, newest = ?4`,
+c.slot, c.gate, n, newest[c])
+}
 
-	for id, s := range sessions {
-		w.exec(`UPDATE sessions SET newest = ?, active = ?, denied = denied + ? WHERE id = ?`, s.Newest,
-			int64(s.Active), s.Denied, id)
-	}
+w.addSessions(list)
+}
+
+// addSessions updates the sessions of some results of [Keys].
+func (w *Writer) addSessions(list []wire.Entry) {
+sessions := map[string]wire.ActiveSession{}
+exists := map[string]bool{}
+for i := range list {
+entry := &list[i]
+if entry.Session == "" {
+continue
+}
+
+// Proofs from before a session opened are not its steps, so its count starts again.
+if entry.Action == action.SessionOpen && entry.Gate == "" {
+w.exec(`DELETE FROM sessions WHERE id = ?`, entry.Session)
+delete(sessions, entry.Session)
+}
+
+s := sessions[entry.Session]
+s.Newest = entry.Index
+s.Active = entry.Time
+if entry.Gate == "" {
+exists[entry.Session] = true // even if the entry that opened it is pruned
+} else {
+s.Denied++
+}
+sessions[entry.Session] = s
+}
+
+const change = `SET newest = ?1, active = ?3, denied = denied + ?4`
+for id, s := range sessions {
+statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
+if exists[id] {
+statement = `INSERT INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
+}
+w.exec(statement, s.Newest, id, int64(s.Active), s.Denied)
+}
 }
 
 // newestEntries merges one page of each class.
 const newestEntries = `SELECT value FROM classes c CROSS JOIN json_each((SELECT json_group_array(entry) FROM (
-		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class AND entry >= ?2 AND entry < ?3
+		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class
+			AND entry >= max(?2, ` + firstEntry + `) AND entry < ?3
 			ORDER BY entry DESC LIMIT ?4)))
 	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied'))
 		ORDER BY value DESC LIMIT ?4`
@@ -185,7 +210,8 @@ func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int
 		only = "id = ?1"
 	}
 	return search(ctx, x,
-		`SELECT id, newest, active, denied FROM sessions WHERE `+only+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
+		`SELECT id, newest, active, denied FROM sessions WHERE `+only+`
+			AND newest >= `+firstEntry+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
 		[]any{id, before, limit},
 		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Denied} })
 }

@@ -3,7 +3,7 @@
 //
 // The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or
 // damaged, the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's
-// own agents.
+// own agents. On a pruned ledger, the index begins at the first entry: see [Index.PruneBefore].
 package activity
 
 import (
@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 19               // version of the tables; an index with another one is rebuilt
+	formVersion   = 20               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -48,13 +48,14 @@ CREATE TABLE calls (
 	-- agent_id and decision are in call too; from there, counting would take ten times as long
 	agent    TEXT NOT NULL,
 	decision TEXT NOT NULL,
-	call     TEXT NOT NULL,       -- JSON of wire.Call
+	call     BLOB NOT NULL,       -- a Row; see packer
 	entry    INTEGER,             -- index in the ledger
 	record   TEXT,                -- id in the log of the machine
 	line     TEXT,                -- time and id of the call in that log, until the line is joined with its proof
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
 	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
 	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
+	replicas TEXT,                -- who may repeat it; null without awaits
 	request  TEXT                 -- short id of a call that has asked, or has used its approval
 );
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
@@ -65,7 +66,9 @@ CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
 CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
-CREATE VIRTUAL TABLE words USING fts5 (facets, text, content='', contentless_delete=1, prefix='1 2');
+-- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
+CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
+	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
 CREATE TABLE counts ( -- calls of five minutes
 	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
 	PRIMARY KEY (slot, agent, decision, rule, labels, trials)
@@ -84,11 +87,12 @@ PRAGMA user_version = %d;`
 type Index struct {
 	path string // "" if the index is in memory
 	db   *sql.DB
+	packer packer
 
 	writing  sync.Mutex // held during a transaction
 	write    *sql.Conn
 	prepared map[string]*sql.Stmt // prepared statements of write, by their text
-	unsent   bool                 // the index lists calls to send to a receiver
+	unsent   atomic.Bool                 // the index lists calls to send to a receiver
 	file     atomic.Pointer[fs.FileInfo]
 
 	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
@@ -98,6 +102,7 @@ type Index struct {
 	awaited    chan struct{} // ends the pause of [Index.Follow], because a request waits
 
 	offers offers
+	missed int64 // entries that were pruned before [Index.Follow] read them; only its goroutine uses this
 
 	mu      sync.Mutex
 	changed chan struct{} // closed by the next change
@@ -115,6 +120,11 @@ func OpenInMemory(ctx context.Context) (*Index, error) {
 }
 
 func openSource(ctx context.Context, path, source string) (*Index, error) {
+	packer, err := newPacker()
+	if err != nil {
+ return nil, err
+}
+
 	db, err := sql.Open("sqlite", fmt.Sprintf("%s&_pragma=busy_timeout(%d)", source, busyTimeout.Milliseconds()))
 	if err != nil {
 		return nil, err
@@ -124,6 +134,7 @@ func openSource(ctx context.Context, path, source string) (*Index, error) {
 
 	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
 	x.db = db
+	x.packer = packer
 	x.offers.byIndex = map[int64]*fsm.Entry{}
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 
@@ -174,7 +185,7 @@ var errOtherForm = errors.New("it has another version")
 func unusable(err error) bool {
 	e, ok := errors.AsType[*sqlite.Error](err)
 	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
-	return errors.Is(err, errOtherForm) || corrupt
+	return errors.Is(err, errOtherForm) || errors.Is(err, errUnreadableCall) || corrupt
 }
 
 // remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
@@ -220,6 +231,9 @@ func (x *Index) connect(ctx context.Context) error {
 	if _, err := x.write.ExecContext(ctx, writerSettings); err != nil {
 		return err
 	}
+	if err := x.enableShrinking(ctx); err != nil {
+return err
+}
 
 	return x.transact(ctx, func() error {
 		var version, tables int
@@ -238,6 +252,17 @@ func (x *Index) connect(ctx context.Context) error {
 
 		return x.createUnsent(ctx)
 	})
+}
+
+// enableShrinking makes a new file give its free pages back to the file system. Only VACUUM can change that setting,
+// and it costs nothing while the file is empty.
+func (x *Index) enableShrinking(ctx context.Context) error {
+var tables int
+err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema`).Scan(&tables)
+if err == nil && tables == 0 && x.path != "" {
+_, err = x.write.ExecContext(ctx, `PRAGMA auto_vacuum = FULL; VACUUM`)
+}
+return err
 }
 
 // Close closes the index.

@@ -69,6 +69,12 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 		var more bool
 		var err error
 		next, more, err = x.readOn(ctx, l, next)
+if x.missed > 0 && x.unsent.Load() {
+failed(fmt.Errorf("the receiver of logs does not get the calls of %d entries, which this node has skipped: "+
+"they are in the archive: %w", x.missed, fsm.ErrPruned))
+}
+x.missed = 0
+
 		switch {
 		case more:
 			continue

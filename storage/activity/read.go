@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Facets are stored as words. The first letter is the kind of the facet.
+// Facets are stored as words. After facetMark comes a letter for the kind of the facet.
 const (
 	facetAgent    = 'a'
 	facetPerson   = 'p'
@@ -30,11 +30,15 @@ const (
 	facetResult   = 'r'
 )
 
+// facetMark begins each facet, and no word of a text. It is as long as the longest prefix that the table words lists,
+// so the facets of a call share their prefixes.
+const facetMark = "__"
+
 // facet returns a word for a value. The value is hashed, because it may contain any characters.
 func facet(kind rune, value string) string {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(value)) // never fails
-	return string(kind) + strconv.FormatUint(h.Sum64(), 16)
+	return facetMark + string(kind) + strconv.FormatUint(h.Sum64(), 36)
 }
 
 func facetsOf(c *Row) string {
@@ -78,9 +82,14 @@ func effectWords(e effect.Effect) []string {
 	return words
 }
 
-func textOf(c *wire.Call) string {
+// separates reports whether a character lies between words.
+func separates(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r) }
+
+// wordsOf returns the facets and the words of a call, with spaces between them.
+func wordsOf(c *Row) string {
 	fields := []string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
-	return strings.Join(fields, " ")
+	words := strings.FieldsFunc(strings.Join(fields, " "), separates)
+return facetsOf(c) + " " + strings.Join(words, " ")
 }
 
 // match returns the full-text query for the filters, or "" without filters.
@@ -100,22 +109,22 @@ func match(q *wire.ActivityQuery) string {
 		{facetResult, q.Result},
 	} {
 		if f.value != "" {
-			terms = append(terms, "facets : "+facet(f.kind, f.value))
+			terms = append(terms, facet(f.kind, f.value))
 		}
 	}
 
 	for _, word := range strings.Fields(q.Effect) {
-		terms = append(terms, "facets : "+facet(facetEffect, strings.ToLower(word)))
+		terms = append(terms, facet(facetEffect, strings.ToLower(word)))
 	}
 
-	isSeparator := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '*' }
+	isSeparator := func(r rune) bool { return separates(r) && r != '*' }
 	for _, word := range strings.FieldsFunc(q.Text, isSeparator) {
 		name, beginning := strings.CutSuffix(word, "*")
 		name = strings.ReplaceAll(name, "*", "")
 		if name == "" {
 			continue
 		}
-		term := `text : "` + name + `"`
+		term := `"` + name + `"`
 		if beginning {
 			term += " *"
 		}
@@ -171,7 +180,7 @@ func selection(query *wire.ActivityQuery) (clause string, args []any) {
 func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
 	limit := cmp.Or(q.Limit, wire.PageItemsDefault)
 	clause, args := selection(&q)
-	calls, err := search(ctx, x, "SELECT c.call "+clause+" LIMIT ?", append(args, limit+1), callColumn)
+	calls, err := search(ctx, x, "SELECT c.call "+clause+" LIMIT ?", append(args, limit+1), x.callColumn)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +193,7 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 	return a, nil
 }
 
-func callColumn(c *wire.Call) []any { return []any{fromJSON{c}} }
+func (x *Index) callColumn(c *wire.Call) []any { return []any{x.packer.into(c)} }
 
 // fromJSON is a [sql.Scanner] for a column with JSON.
 type fromJSON struct{ into any }
@@ -207,7 +216,7 @@ func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 	}
 
 	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY ran DESC LIMIT 1", []any{arg},
-		callColumn)
+		x.callColumn)
 	if len(calls) == 0 {
 		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", id, ErrNotFound))
 	}
@@ -220,12 +229,13 @@ const countedMax = 100_000 // calls, for a list of agents
 // 100,000 calls.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)
-	return search(ctx, x, `SELECT a.agent, n, denied, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
+	return search(ctx, x, `SELECT a.agent, n, denied, waiting, call FROM (
 			SELECT agent, count(*) AS n, sum(decision IN ('denied', 'rejected', 'expired')) AS denied,
 				sum(decision = 'waiting') AS waiting, max(ran) AS newest
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
-		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, &a.Person, &a.Last}
+newest := struct{ Person, At *string }{&a.Person, &a.Last}
+return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, x.packer.into(&newest)}
 	})
 }
 
@@ -269,6 +279,15 @@ func searchSteps[T any](
 
 // ErrSlow indicates a search that takes too long.
 var ErrSlow = errors.New("this search takes too long: choose a shorter time or whole words")
+
+// searchNumber runs a query that always gives one number.
+func (x *Index) searchNumber(ctx context.Context, query string, args ...any) (int64, error) {
+found, err := search(ctx, x, query, args, func(n *int64) []any { return []any{n} })
+if err != nil {
+return 0, err
+}
+return found[0], nil
+}
 
 // search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the
 // row.

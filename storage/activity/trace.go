@@ -1,11 +1,14 @@
 package activity
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math"
+	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -17,6 +20,8 @@ CREATE TABLE progress (
 		entries INTEGER, calls INTEGER, wasted INTEGER, rollbacks INTEGER, overspent INTEGER,
 	lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)
 ) WITHOUT ROWID;
+-- where the newest session begins, for an id that was opened again after its session had expired
+CREATE TABLE reopened (scope INTEGER PRIMARY KEY, time INTEGER NOT NULL, entry INTEGER NOT NULL);
 `
 
 const progressBefore = `SELECT time, entry, belief, tokens,
@@ -43,6 +48,10 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 		progress = new(wire.Progress)
 		w.row(progressColumns(progress), progressBefore, scope, entry.TimeMillis, entry.Index)
 		w.progress[keys.Session] = progress
+	}
+
+	if keys.Action == action.SessionOpen && keys.Gate == "" {
+		w.restartProgress(progress, scope, entry)
 	}
 
 	keys.Receipt = &wire.Receipt{Details: entry.Outcome.Details}
@@ -86,15 +95,27 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 		progress.Wasted, progress.Rollbacks, progress.Overspent, progress.Lowest, progress.LowestIndex, string(lanes))
 }
 
+// restartProgress begins the sums again if an entry has opened the id of an expired session. Only the entries are
+// counted on, because a list by that id has those of both sessions.
+func (w *Writer) restartProgress(progress *wire.Progress, scope int64, opening *fsm.Entry) {
+	hasTip := slices.ContainsFunc(progress.Lanes, func(head string) bool { return head != "" })
+	if !hasTip && progress.Belief == nil {
+		return
+	}
+
+	*progress = wire.Progress{Entries: progress.Entries}
+	w.exec(`INSERT OR REPLACE INTO reopened VALUES (?, ?, ?)`, scope, opening.TimeMillis, opening.Index)
+}
+
 // samples looks up one row for each of 301 times, however many entries the session has.
 const samples = `WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 300),
-	first(at) AS MATERIALIZED (SELECT min(time) FROM progress WHERE scope = ?1)
+	first(at) AS MATERIALIZED (SELECT ?3)
 	SELECT DISTINCT time, entry, belief, tokens FROM n, first CROSS JOIN progress WHERE scope = ?1 AND (time, entry) =
 		(SELECT time, entry FROM progress WHERE scope = ?1 AND time <= at + (?2 - at) * i / 300
 			ORDER BY time DESC, entry DESC LIMIT 1) ORDER BY entry`
 
-// Trace sums up a session: as a whole, and before an entry. The error matches [ErrNotFound] if the session has no
-// entries.
+// Trace sums up the newest session with an id: as a whole, and before an entry. [wire.Progress.Entries] counts what
+// [Index.Entries] lists for that id. The error matches [ErrNotFound] if that is nothing.
 func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*wire.Trace, error) {
 	scope := scopeOf("", session)
 	t := new(wire.Trace)
@@ -111,12 +132,45 @@ func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*
 		}
 	}
 
-	var err error
-	t.Curve, err = search(ctx, x, samples, []any{scope, int64(t.Total.Time)}, func(s *wire.TracePoint) []any {
+	start, err := x.startOf(ctx, scope)
+	if err != nil {
+		return nil, err
+	}
+	t.Total.Entries = max(t.Total.Entries-start.pruned, 0)
+	t.Before.Entries = max(t.Before.Entries-start.pruned, 0)
+
+	// Any agent can open an expired id. It must not learn what the earlier session has spent.
+	if t.Before.Index < start.reopened {
+		t.Before.Tokens = 0
+	}
+
+	args := []any{scope, max(int64(t.Total.Time), start.time), start.time}
+	t.Curve, err = search(ctx, x, samples, args, func(s *wire.TracePoint) []any {
 		return []any{&s.Time, &s.Index, &s.Belief, &s.Tokens}
 	})
 	if err == nil && len(t.Curve) == 0 {
 		err = ErrNotFound
 	}
 	return t, err
+}
+
+// traceStart says where the trace of an id begins.
+type traceStart struct {
+	time     int64 // of the newest session's oldest entry that is not pruned
+	pruned   int64 // number of the id's entries
+	reopened int64 // the entry that opened the id again, or 0
+}
+
+func (x *Index) startOf(ctx context.Context, scope int64) (traceStart, error) {
+	const query = `SELECT max(p.time, coalesce(r.time, 0)), entries - 1, coalesce(r.entry, 0)
+		FROM progress p LEFT JOIN reopened r USING (scope)
+		WHERE scope = ? AND p.entry >= ` + firstEntry + ` ORDER BY p.time, p.entry LIMIT 1`
+
+	found, err := search(ctx, x, query, []any{scope}, func(s *traceStart) []any {
+		return []any{&s.time, &s.pruned, &s.reopened}
+	})
+	if len(found) == 0 {
+		return traceStart{}, cmp.Or(err, ErrNotFound)
+	}
+	return found[0], nil
 }

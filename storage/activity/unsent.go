@@ -36,7 +36,7 @@ type Unsent struct {
 // This works for one receiver only.
 func (x *Index) TrackUnsent(ctx context.Context) error {
 	err := x.change(ctx, func() error {
-		x.unsent = true
+		x.unsent.Store(true)
 		return x.createUnsent(ctx)
 	})
 	if err != nil {
@@ -49,7 +49,7 @@ func (x *Index) TrackUnsent(ctx context.Context) error {
 func (x *Index) createUnsent(ctx context.Context) error {
 	var listed bool
 	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'`).Scan(&listed)
-	if err == nil && x.unsent && !listed {
+	if err == nil && x.unsent.Load() && !listed {
 		_, err = x.write.ExecContext(ctx, unsentSchema)
 	}
 	return err
@@ -67,11 +67,7 @@ func (x *Index) MarkSent(ctx context.Context, calls []Unsent) error {
 
 // CountUnsent returns the number of calls to send.
 func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
-	counts, err := search(ctx, x, `SELECT count(*) FROM unsent`, nil, func(n *int64) []any { return []any{n} })
-	if err != nil {
-		return 0, err
-	}
-	return counts[0], nil
+	return x.searchNumber(ctx, `SELECT count(*) FROM unsent`)
 }
 
 // ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration
@@ -86,6 +82,6 @@ func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration
 		`SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+
 			` LIMIT ?`,
 		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any {
-			return []any{&u.changes, fromJSON{&u.Call}}
+			return []any{&u.changes, x.packer.into(&u.Call)}
 		})
 }

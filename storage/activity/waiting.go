@@ -59,7 +59,7 @@ func (r *Row) addWait(entry *fsm.Entry, claimed string) {
 // If agentID is "", it considers the attempts that the machine's log has shown so far. The ledger may have a later one
 // already, which an answer in the log is not about.
 func (w *Writer) findWaiting(agentID, awaits string) *Row {
-	return w.find(`WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR call ->> 'replicas' = ?3)`,
+	return w.find(`WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR replicas = ?3)`,
 		short(awaits), agentID, w.agents[agentID].replicas)
 }
 
@@ -95,8 +95,9 @@ func (w *Writer) answer(view *fsm.View, entry *fsm.Entry) error {
 	mayComeFirst := approves && number(data, "request") == 0
 	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
-		row = w.find(`WHERE entry = ? AND agent = ? AND call ->> 'request' = ?`,
-			number(data, "request"), agentID, text(data, "call"))
+		row = w.findInEntry(number(data, "request"), func(r *Row) bool {
+return r.AgentID == agentID && r.Request != "" && r.Request == text(data, "call")
+})
 	}
 
 	return w.Change(row, func(r *Row) {

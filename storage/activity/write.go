@@ -59,8 +59,8 @@ type Writer struct {
 	index *Index
 
 	// words has those of this transaction's new calls; writing them one by one would be five times slower.
-	words   map[int64]indexed
-	replace map[int64]indexed // changed words of older calls
+	words   map[int64]string
+	replace map[int64]string // changed words of older calls
 	counts  map[count]int64   // changes of the counts
 	scores  map[int64]scoreSums
 
@@ -76,10 +76,6 @@ type Writer struct {
 	hasLog      bool // some calls are from the log of this machine, so a proof may have a row already
 }
 
-type indexed struct{ facets, text string }
-
-func indexedOf(r *Row) indexed { return indexed{facetsOf(r), textOf(&r.Call)} }
-
 // count is the key of the table counts.
 type count struct {
 	slot                                  int64
@@ -93,8 +89,8 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 		w := &Writer{
 			ctx:      context.WithoutCancel(ctx),
 			index:    x,
-			words:    map[int64]indexed{},
-			replace:  map[int64]indexed{},
+			words:    map[int64]string{},
+			replace:  map[int64]string{},
 			counts:   map[count]int64{},
 			scores:   map[int64]scoreSums{},
 			progress: map[string]*wire.Progress{},
@@ -116,10 +112,10 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 // flush writes the words, counts and scores at the end of the transaction.
 func (w *Writer) flush() {
 	for _, ran := range slices.Sorted(maps.Keys(w.words)) {
-		w.exec(`INSERT INTO words (rowid, facets, text) VALUES (?, ?, ?)`, ran, w.words[ran].facets, w.words[ran].text)
+		w.exec(`INSERT INTO words (rowid, text) VALUES (?, ?)`, ran, w.words[ran])
 	}
 	for ran, is := range w.replace {
-		w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, ran, is.facets, is.text)
+		w.exec(`INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)`, ran, is)
 	}
 	for c, n := range w.counts {
 		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
@@ -175,7 +171,7 @@ func (w *Writer) Clear() error {
 		INSERT INTO words (words) VALUES ('delete-all');
 		DELETE FROM counts; DELETE FROM scores; DELETE FROM places;
 		DELETE FROM entries; DELETE FROM classes; DELETE FROM gates; DELETE FROM sessions;
-			DELETE FROM progress; DELETE FROM answers; DELETE FROM audits`)
+			DELETE FROM progress; DELETE FROM reopened; DELETE FROM answers; DELETE FROM audits`)
 	w.err = cmp.Or(w.err, err)
 	return w.err
 }
@@ -183,7 +179,7 @@ func (w *Writer) Clear() error {
 // find returns the newest call that the condition selects, or nil.
 func (w *Writer) find(condition string, args ...any) *Row {
 	var r Row
-	if !w.one(fromJSON{&r}, `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
+	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
 		return nil
 	}
 	return &r
@@ -195,7 +191,16 @@ func (w *Writer) FindRecord(id string) *Row { return w.find(`WHERE record = ?`, 
 // FindProof returns the call in a ledger entry, or nil. The digest must match too, because an older ledger of this
 // machine may have had another call at the same index.
 func (w *Writer) FindProof(entry int64, digest string) *Row {
-	return w.find(`WHERE entry = ? AND call ->> 'digest' = ?`, entry, digest)
+	return w.findInEntry(entry, func(r *Row) bool { return digest != "" && r.Digest == digest })
+}
+
+// findInEntry returns the newest call that names an entry and matches, or nil.
+func (w *Writer) findInEntry(entry int64, matches func(*Row) bool) *Row {
+row := w.find(`WHERE entry = ?`, entry)
+for row != nil && !matches(row) {
+row = w.find(`WHERE entry = ? AND ran < ?`, entry, row.Ran)
+}
+return row
 }
 
 // otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if
@@ -246,7 +251,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	w.lastNumber = r.Number
 	w.lastRan = max(w.lastRan, r.Ran)
 
-	w.words[r.Ran] = indexedOf(r)
+	w.words[r.Ran] = wordsOf(r)
 	return w.save(r)
 }
 
@@ -287,15 +292,13 @@ func (w *Writer) save(row *Row) error {
 		row.Awaits = ""
 	}
 
-	var text strings.Builder
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
-	w.err = cmp.Or(w.err, encoder.Encode(row))
+packed, err := w.index.packer.pack(row)
+w.err = cmp.Or(w.err, err)
 
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
-		?, nullif(?, ''))`,
-		row.Ran, row.Number, row.AgentID, row.Decision, text.String(), row.Entry, row.Record, row.Line,
-		short(row.Head), short(row.Awaits), ends, wire.ShortID(cmp.Or(row.Request, row.Used)))
+		?, iif(?10 IS NULL, NULL, nullif(?, '')), nullif(?, ''))`,
+		row.Ran, row.Number, row.AgentID, row.Decision, packed, row.Entry, row.Record, row.Line,
+		short(row.Head), short(row.Awaits), ends, row.Replicas, wire.ShortID(cmp.Or(row.Request, row.Used)))
 	w.count(row, 1)
 	return w.err
 }
@@ -317,10 +320,10 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 		return w.err
 	}
 
-	was := indexedOf(r)
+	was := wordsOf(r)
 	w.count(r, -1)
 	change(r)
-	if is := indexedOf(r); is != was {
+	if is := wordsOf(r); is != was {
 		if _, added := w.words[r.Ran]; added {
 			w.words[r.Ran] = is
 		} else {
