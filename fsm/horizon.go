@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
@@ -257,8 +258,16 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 // KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
 // voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrEnough.
 func (v *View) KeptEntries(visit func(*Entry) error) error {
-	lower, upper := stateRange(stateKept)
-	return v.snap.Scan(lower, upper, func(key, text []byte) error {
+	return v.KeptBetween(0, math.MaxInt64, visit)
+}
+
+// KeptBetween is [View.KeptEntries] for the indexes from one on, and before another.
+func (v *View) KeptBetween(from, to int64, visit func(*Entry) error) error {
+	if from >= to {
+		return nil
+	}
+
+	return v.snap.Scan(keptKey(from), keptKey(to), func(key, text []byte) error {
 		entry, err := ParseEntry(slices.Clone(text))
 		if err != nil {
 			return fmt.Errorf("state %q: %w", key, err)

@@ -128,6 +128,14 @@ func (s *Service) openIndex(ctx context.Context) error {
 
 	s.index = x
 	s.closers.Add(release)
+
+	// Pruning may begin before the export does, and must know that calls wait for it.
+	if to, err := calllog.Receiver(s.governor); err != nil || to.URL != "" {
+		if err := x.TrackUnsent(ctx); err != nil {
+			return err
+		}
+	}
+
 	l, err := api.ListenSocket(s.cfg.Dir.Path(userdir.APISocket))
 	if err == nil {
 		s.run(func(ctx context.Context) error { return localapi.ServeCalls(ctx, l, s.search, s.cfg.Log) })

@@ -379,11 +379,16 @@ func (s *shownCall) writeProof(line lineFunc) {
 		line("attested", "by %d of %d regions: %s", len(s.AttestedBy), s.Regions, strings.Join(s.AttestedBy, ", "))
 	case s.Regions == 1:
 		line("attested", "by nobody else: only this region keeps it, so its owner could rewrite it")
-	case s.Regions > 1:
+	case s.Regions > 1 && !s.Pruned:
 		line("attested", "not yet by other regions")
 	}
 
-	line("verify", "bizra bundle %s%s --wait --out call.json", cmp.Or(s.AnswerDigest, s.Digest), s.node)
+	proof := cmp.Or(s.AnswerDigest, s.Digest)
+	if s.Pruned {
+		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
+	}
+
+	line("verify", "bizra bundle %s%s --wait --out call.json", proof, s.node)
 	commands, warning := verifyCommands("call.json", s.Document, s.node)
 	if s.pinned {
 		commands = []string{"bizra verify call.json" + s.node}

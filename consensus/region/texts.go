@@ -1,6 +1,7 @@
 package region
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -123,4 +124,33 @@ func (s *snapshots) removeCopy(path string) (err error) {
 		err = textstore.Discard(filepath.Join(filepath.Dir(s.stateDir), textsName), path)
 	}
 	return errors.Join(err, s.disk.remove(path))
+}
+
+// PruneTexts deletes the texts of the entries before first, except those of kept entries, such as memories. See
+// [textstore.Log.PruneBefore]. It does nothing before Raft runs.
+func (r *Region) PruneTexts(ctx context.Context, first int64) error {
+	select {
+	case <-r.running:
+		return r.textLog.PruneBefore(ctx, first, r.keptEntries)
+	default:
+		return nil
+	}
+}
+
+// keptEntries returns the indexes of [fsm.View.KeptEntries].
+func (r *Region) keptEntries() (map[int64]bool, error) {
+	kept := map[int64]bool{}
+	err := r.replica.use(func(state StateMachine) error {
+		view, err := state.View()
+		if err != nil {
+			return err
+		}
+
+		err = view.KeptEntries(func(e *fsm.Entry) error {
+			kept[e.Index] = true
+			return nil
+		})
+		return errors.Join(err, view.Close())
+	})
+	return kept, err
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
@@ -28,6 +30,7 @@ type Details struct {
 	AttestedBy []string        `json:"attested_by"`          // names of regions
 	Regions    int             `json:"regions"`              // in the federation; 0 if no node was asked
 	Earlier    bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
+	Pruned     bool            `json:"pruned,omitempty"`     // the region has the proof only in its archive, if at all
 
 	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
 	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
@@ -90,22 +93,42 @@ func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
 	d.Document = doc
 	text, err := region.Bundle(ctx, d.Digest, false)
 	d.Earlier = errors.Is(err, client.ErrNotFound)
-	if err == nil {
-		if found := certificate.VerifyBundle(text, doc); found.Valid() {
-			own := found.Checkpoint.Region()
-			d.AttestedBy = append([]string{own}, found.Cosigners...)
-			d.Attested = len(found.Cosigners) > 0
-			d.compare(found.Entry, doc)
-		}
+
+	// A node finds a pruned entry only by its index, and only if it has an archive.
+	if d.Earlier && d.isPruned(ctx, region) {
+		d.Earlier = false
+		d.Pruned = true
+		d.Log = "not checked: the region has pruned the entry, so only its archive can have it"
+		text, err = region.Bundle(ctx, strconv.FormatInt(*d.Entry, 10), false)
 	}
+	if err != nil {
+		return
+	}
+
+	found := certificate.VerifyBundle(text, doc)
+	if !found.Valid() {
+		return
+	}
+	if proof := found.Entry.Envelope; proof == nil || fmt.Sprintf("%x", proof.Digest()) != d.Digest {
+		d.Earlier = true
+		d.Pruned = false
+		return
+	}
+
+	own := found.Checkpoint.Region()
+	d.AttestedBy = append([]string{own}, found.Cosigners...)
+	d.Attested = len(found.Cosigners) > 0
+	d.compare(found.Entry, doc)
+}
+
+// isPruned reports whether the call's entry lies before the first one that the region has.
+func (d *Details) isPruned(ctx context.Context, region *client.Client) bool {
+	status, err := region.Status(ctx)
+	return err == nil && d.Entry != nil && *d.Entry < status.Ledger.First
 }
 
 // compare checks the log of this machine against the proof in a verified entry.
 func (d *Details) compare(entry *fsm.Entry, now *federation.Document) {
-	if entry.Envelope == nil {
-		return
-	}
-
 	d.Recorded = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", in force now"

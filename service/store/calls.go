@@ -75,6 +75,11 @@ func (tx *Tx) Turn(session string) *Turn {
 
 // PutTurn replaces the newest turn of its session.
 func (tx *Tx) PutTurn(turn *Turn) {
+	// The row stays for ever, because a session can be resumed. So it keeps only what the next turn needs.
+	if turn.Over {
+		turn = &Turn{CLI: turn.CLI, Number: turn.Number, Over: true, Spent: turn.Spent}
+	}
+
 	tx.exec("INSERT INTO turns VALUES (?1, ?2) ON CONFLICT DO UPDATE SET turn = ?2", turn.CLI, asJSON(turn))
 }
 

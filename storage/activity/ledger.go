@@ -69,11 +69,11 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 		var more bool
 		var err error
 		next, more, err = x.readOn(ctx, l, next)
-if x.missed > 0 && x.unsent.Load() {
-failed(fmt.Errorf("the receiver of logs does not get the calls of %d entries, which this node has skipped: "+
-"they are in the archive: %w", x.missed, fsm.ErrPruned))
-}
-x.missed = 0
+		if x.missed > 0 && x.unsent.Load() {
+			failed(fmt.Errorf("the receiver of logs does not get the calls of %d entries, which this node has skipped: "+
+				"they are in the archive: %w", x.missed, fsm.ErrPruned))
+		}
+		x.missed = 0
 
 		switch {
 		case more:
@@ -220,23 +220,36 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 	return next, more, nil
 }
 
-// next returns the first entry that the index does not have. If the index belongs to another ledger, next clears it.
-func (w *Writer) next(v *fsm.View, size int64) (next int64, err error) {
-	place := w.Cursor(cursorLedger)
-	if place == "" {
-		return 0, nil
+// next returns the first entry that the ledger has and the index lacks. If the index belongs to another ledger, next
+// clears it.
+func (w *Writer) next(v *fsm.View, size int64) (int64, error) {
+	first, err := v.Ledger().First()
+	if err != nil {
+		return 0, err
 	}
 
+	var next int64
 	var was string
-	if _, err := fmt.Sscanf(place, "%d %s", &next, &was); err == nil && next == 0 {
-		return 0, nil
-	} else if err == nil && next <= size {
+	_, unreadable := fmt.Sscanf(cmp.Or(w.Cursor(cursorLedger), "0 -"), "%d %s", &next, &was)
+
+	// If the last entry of the index is pruned, nothing shows that it belongs to another ledger. So it keeps its rows.
+	if unreadable == nil && next <= first {
+		if next > 0 {
+			w.index.missed = first - next
+		}
+		return first, w.advance(cursorFirst, first)
+	}
+
+	if unreadable == nil && next <= size {
 		if is, err := sumOf(v, next-1); err != nil || is == was {
 			return next, err
 		}
 	}
 
-	return 0, w.Clear()
+	if err := w.Clear(); err != nil {
+		return 0, err
+	}
+	return first, w.advance(cursorFirst, first)
 }
 
 func sumOf(v *fsm.View, index int64) (string, error) {

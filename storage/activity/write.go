@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -61,7 +60,7 @@ type Writer struct {
 	// words has those of this transaction's new calls; writing them one by one would be five times slower.
 	words   map[int64]string
 	replace map[int64]string // changed words of older calls
-	counts  map[count]int64   // changes of the counts
+	counts  map[count]int64  // changes of the counts
 	scores  map[int64]scoreSums
 
 	progress map[string]*wire.Progress // of the sessions in this transaction
@@ -196,11 +195,11 @@ func (w *Writer) FindProof(entry int64, digest string) *Row {
 
 // findInEntry returns the newest call that names an entry and matches, or nil.
 func (w *Writer) findInEntry(entry int64, matches func(*Row) bool) *Row {
-row := w.find(`WHERE entry = ?`, entry)
-for row != nil && !matches(row) {
-row = w.find(`WHERE entry = ? AND ran < ?`, entry, row.Ran)
-}
-return row
+	row := w.find(`WHERE entry = ?`, entry)
+	for row != nil && !matches(row) {
+		row = w.find(`WHERE entry = ? AND ran < ?`, entry, row.Ran)
+	}
+	return row
 }
 
 // otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if
@@ -292,8 +291,8 @@ func (w *Writer) save(row *Row) error {
 		row.Awaits = ""
 	}
 
-packed, err := w.index.packer.pack(row)
-w.err = cmp.Or(w.err, err)
+	packed, err := w.index.packer.pack(row)
+	w.err = cmp.Or(w.err, err)
 
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
 		?, iif(?10 IS NULL, NULL, nullif(?, '')), nullif(?, ''))`,

@@ -1,7 +1,6 @@
 package recall
 
 import (
-	"bytes"
 	"fmt"
 	"math"
 	"slices"
@@ -40,9 +39,18 @@ func (b *batch) apply(from, to int64) error {
 			err = b.tx.Fill(late[i], text)
 		}
 	}
+	if err != nil {
+		return err
+	}
 
-	for index := from; err == nil && index < to; index++ {
-		err = b.entry(index)
+	// The state keeps every entry that concerns memories, so pruning changes nothing here.
+	var kept []*fsm.Entry
+	err = b.view.KeptBetween(from, to, func(e *fsm.Entry) error {
+		kept = append(kept, e)
+		return nil
+	})
+	for i := 0; err == nil && i < len(kept); i++ {
+		err = b.entry(kept[i])
 	}
 	return err
 }
@@ -70,23 +78,15 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 	return rec, b.texts[textKey{index, rec.Text}], nil
 }
 
-func (b *batch) entry(index int64) error {
-	raw, err := b.view.Ledger().Entry(index)
-	actions := []string{`"` + string(action.MemoryFamily), action.TextErase, action.AgentRevoke}
-	mentioned := func(s string) bool { return bytes.Contains(raw, []byte(s)) }
-	if err != nil || !slices.ContainsFunc(actions, mentioned) {
-		return err // decoding every entry would cost too much
-	}
-
-	e, err := b.view.Entry(index)
-	if err != nil || e.Envelope == nil || e.Outcome.Code != pci.Success {
-		return err
+func (b *batch) entry(e *fsm.Entry) error {
+	if e.Envelope == nil || e.Outcome.Code != pci.Success {
+		return nil
 	}
 	if s, ok := e.StoredMemory(); ok {
 		return b.add(e, memory.Memory{Scope: s.Scope, Replaces: s.Replaces, Sources: s.Sources, Until: s.Until})
 	}
 	if id, _, ok := e.ForgottenMemory(); ok {
-		return b.forget(id, index)
+		return b.forget(id, e.Index)
 	}
 	if erased, ok := e.Erasure(); ok && erased.Session == "" {
 		return b.erase(erased)

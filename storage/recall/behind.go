@@ -77,6 +77,9 @@ func (f *Follower) withoutWithdrawn(view *fsm.View, found []memory.Memory) (kept
 			return nil, err
 		}
 		author, err := view.Agent(record.Author)
+		if errors.Is(err, fsm.ErrNotFound) {
+			continue // its record has expired, and may have been revoked
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -98,7 +101,8 @@ func lagOf(view *fsm.View, indexed int64) (*wire.IndexLag, error) {
 		return nil, err
 	}
 
-	oldestMissing, err := view.Entry(indexed)
+	// An entry before the horizon may be pruned. The index is then at least as old as the horizon.
+	oldestMissing, err := view.Entry(max(indexed, view.Horizon()))
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/storage/memory"
 )
@@ -170,7 +171,11 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 		return 0, false, err
 	}
 
-	first := max(from, f.first)
+	first, err := skipExpired(view, max(from, f.first))
+	if err != nil {
+		return 0, false, err
+	}
+
 	to = max(from, min(size, first+entriesAtATime)) // after a crash, the state may be behind the index
 	f.arrived = min(f.arrived, texts.TextsArrived())
 	upToDate := to == from && f.arrived == math.MaxInt64
@@ -185,6 +190,17 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 
 	f.arrived = math.MaxInt64
 	return to, to < size, nil
+}
+
+// skipExpired returns the first entry from an index on that is kept, or is not before the horizon. So a new index need
+// not count through all the years of a ledger.
+func skipExpired(view *fsm.View, from int64) (int64, error) {
+	next := max(from, view.Horizon())
+	err := view.KeptBetween(from, next, func(e *fsm.Entry) error {
+		next = e.Index
+		return store.ErrEnough
+	})
+	return next, err
 }
 
 // open opens the index once the region has a memory. It empties the index of another generation, whose entries may be
