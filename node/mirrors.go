@@ -51,6 +51,7 @@ func (n *Node) startMirrors() {
 		Regions:     regions,
 		Open:        n.openMirror,
 		Discard:     func(region string) error { return n.cfg.Env.RemoveStore(n.mirrorFolder(region)) },
+		Sync:        n.mirrorSync,
 		Keep:        n.keepMirror,
 		Pause:       n.pauseMirror,
 		Peers:       n.peers.Foreign,
@@ -62,6 +63,7 @@ func (n *Node) startMirrors() {
 		OnVoters:    n.keeper.Expect,
 		Standby:     n.isStandby(),
 		LocalVoters: n.roster.LeaderFirst,
+		Certificate: n.newestCertificate,
 		Certified:   n.certificates.Size,
 		Wall:        n.cfg.Env.Wall,
 		OpenEntries: n.cfg.Memo.OpenEntries,
@@ -72,6 +74,11 @@ func (n *Node) startMirrors() {
 
 	n.mirrors.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
+}
+
+func (n *Node) newestCertificate(region string) (size int64, note []byte) {
+	newest := n.certificates.Newest(region)
+	return newest.Size, newest.Note
 }
 
 // pace implements submit.Config.Pace.
@@ -113,6 +120,9 @@ func (n *Node) restartMirrors(was *federation.Document) {
 		name := was.Regions[i].Name
 		if folder := home.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
+			if err := n.stateSync(name, n.home.Path(folder), true).Abandon(); err != nil {
+				n.log.Warn("cannot remove the state sync of a ledger that has ended", "region", name, "error", err)
+			}
 			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
 				n.log.Warn("cannot remove the mirror of a ledger that has ended", "region", name, "error", err)
 			}
@@ -124,7 +134,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 
 func (n *Node) openMirror(region string) (follow.MirrorReplica, error) {
 	dir := n.mirrorFolder(region)
-	cfg := fsm.Config{Region: region, Own: n.Document(), StateVersions: n.cfg.StateVersions}
+	cfg := n.replicaConfig(region)
 	if open := n.cfg.Memo.OpenMirror; open != nil {
 		return open(dir, cfg)
 	}

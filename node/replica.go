@@ -306,6 +306,9 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if err := n.cfg.Env.RemoveStore(n.home.Path(home.FolderFollow)); err != nil {
 		return err
 	}
+	if err := n.memberSync().Abandon(); err != nil {
+		return err
+	}
 
 	n.onAdvance(0, true)
 	r, err := n.newRegion()
@@ -379,6 +382,7 @@ func (n *Node) startMember() error {
 		Follow: follow.Config{
 			Host:        n.host,
 			Region:      own,
+			Sync:        n.memberSync(),
 			Peers:       n.peers.Region,
 			Voters:      n.roster.OtherVoters,
 			OnAdvance:   n.onAdvance,

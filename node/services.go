@@ -79,7 +79,7 @@ func (n *Node) startServices() (err error) {
 		Host:    n.host,
 		Access:  n.access,
 		Region:  name,
-		Source:  follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
+		Source:  follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age, Snapshots: n.snapshots},
 		Mirror:  n.mirrorSource,
 		Metrics: n.registry,
 		Logger:  n.log,

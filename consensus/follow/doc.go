@@ -19,6 +19,8 @@
 //     see signed.go.
 //   - [FollowerStatus.Age] limits how old the replica is, through any chain of peers and without comparing clocks. If
 //     two members are cut off together and follow each other, both see their age grow.
+//   - If the peers have pruned what a replica lacks, state sync builds a new store from a certified snapshot, and
+//     trusts no peer: see sync.go. One peer's "pruned" makes nobody give up anything: see pruned.go.
 //   - Frames, entries, streams and waits have limits. A reader that is too slow is disconnected.
 //
 // Inside a region, the voters are trusted: see voters.go.
@@ -34,7 +36,7 @@
 // The server answers with frames. Each says how many entries and seals the server has, the log time of its last entry,
 // and how old its knowledge of the region is:
 //
-//   - entries: consecutive, and never beyond the size of a seal that was not sent yet
+//   - entries: consecutive, and never beyond the size of a seal that was not sent yet; compressed from four on
 //   - document: a part of the federation document that the next entry puts in force, unless the client has it; all
 //     parts come before the entry
 //   - seal: directly after the entry that completes its size
@@ -43,4 +45,7 @@
 //
 // The client sends nothing after its request. A stream with a maximum ends after that many entries, or when there are
 // no more.
+//
+// State sync has two more requests, with the same access rules and limits. One gets the file of a snapshot from an
+// offset on. The other gets batches of hashes and entries, each with a proof against the snapshot's root.
 package follow

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
@@ -55,6 +56,8 @@ type Config struct {
 	Voters func() []peer.ID
 	// Suspects are not asked for the first [suspectFor]; see [Follower.Suspects].
 	Suspects []peer.ID
+	// Sync enables state sync. If it is nil, the follower waits for a peer that has not pruned.
+	Sync *StateSync
 	// Foreign is set for another region's ledger. The whole region may lie, so the follower verifies signatures and log
 	// times. If the replica refuses what most peers send, the follower calls OnRefused instead of stopping.
 	Foreign bool
@@ -75,6 +78,10 @@ type Config struct {
 	signed   *expectation                                         // of a mirror that follows its region
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor time.Duration                                        // changed by tests
+	// bound returns the checkpoints that a snapshot must extend to replace the replica. Size and Root count.
+	bound func(*fsm.View) ([]checkpoint.Checkpoint, error)
+	// afterFrame may change the replica between two frames. It may be nil.
+	afterFrame func(sealedSize int64) error
 	// once makes Run return nil when a peer has no more entries, and blame nobody.
 	once bool
 }
@@ -92,6 +99,9 @@ func (c Config) withDefaults() Config {
 	c.avoidFor = cmp.Or(c.avoidFor, avoidFor)
 	c.signed = cmp.Or(c.signed, &expectation{})
 	c.Logger = c.Logger.With("region", c.Region)
+	if c.bound == nil {
+		c.bound = ownCertificate
+	}
 	if c.open == nil {
 		c.open = func(ctx context.Context, p peer.ID) (Stream, error) {
 			// Ignore libp2p's own backoff, which can last minutes after a peer has returned.
@@ -114,6 +124,11 @@ type Follower struct {
 	lacking       lack      // of the current peer
 	awaitingSince time.Time // since when the current peer owes a signed checkpoint; zero if it owes none
 
+	survey         survey
+	offering       []peer.ID // said in the last survey that they have pruned
+	snapshotFrom   peer.ID   // sent the snapshot that state sync imports, if known
+	snapshotFailed bool      // a snapshot was invalid, so entries are welcome even if they will be pruned
+
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
 	mu     sync.Mutex // guards the fields below
@@ -134,7 +149,7 @@ type replicaPosition struct {
 // New returns a follower. Call Run to start it.
 func New(cfg Config) (*Follower, error) {
 	cfg = cfg.withDefaults()
-	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.avoidFor), sources: make(map[peer.ID]struct{})}
+	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.avoidFor), sources: map[peer.ID]struct{}{}, survey: survey{}}
 	f.history.suspect(cfg.Suspects, time.Now())
 	if err := f.readPosition(); err != nil {
 		return nil, err
@@ -161,7 +176,7 @@ func (f *Follower) readPosition() error {
 }
 
 // Run follows until ctx ends and returns its error, or until the replica fails ([ErrReplica]) or is wrong
-// ([ErrDiverged], [ErrForked]). It can be called once.
+// ([ErrDiverged], [ErrForked]), or must be replaced ([ErrSynced]). It can be called once.
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.metrics.Unregister()
 
@@ -174,7 +189,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		current := next
 		wait := time.Duration(0)
 		if current == "" {
-			current, wait = f.history.choose(f.cfg.signed.order(f.peers()), time.Now())
+			current, wait = f.choose()
 		}
 		if wait > 0 {
 			if err := periodic.Sleep(ctx, wait); err != nil {
@@ -202,10 +217,35 @@ func (f *Follower) Run(ctx context.Context) error {
 			continue
 		}
 
-		if err := f.leave(current, err); err != nil {
+		if err := f.leaveOrSync(ctx, current, err); err != nil {
 			return err
 		}
 	}
+}
+
+// choose returns the peer to follow next, or else how long to wait.
+func (f *Follower) choose() (p peer.ID, wait time.Duration) {
+	f.history.keep(f.peers(), time.Now())
+
+	candidates := f.candidates()
+	if len(candidates) == 0 {
+		clear(f.survey) // the peers that it waited for are no longer listed
+	}
+	return f.history.choose(candidates, time.Now())
+}
+
+// leaveOrSync leaves a peer, and tries state sync if the peers have pruned. An error ends Run.
+func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error {
+	if err := f.leave(p, why); err != nil || !f.needsSync(p, why) {
+		return err
+	}
+
+	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
+	err := f.sync(ctx)
+	if errors.Is(err, ErrSynced) || f.cfg.Foreign && errors.Is(err, ErrContradicted) {
+		return err
+	}
+	return nil
 }
 
 func (f *Follower) peers() []peer.ID { return f.others(f.cfg.Peers()) }
@@ -240,7 +280,7 @@ func (f *Follower) leave(id peer.ID, err error) error {
 	repeated := f.history.left(id, why, time.Now())
 
 	// A peer must not get another turn by ending the stream just before its time is up.
-	if why.reason == leftCheckpoint || f.cfg.signed.next() != nil {
+	if why.reason == leftCheckpoint || why.reason != leftPruned && f.cfg.signed.next() != nil {
 		f.cfg.signed.demote(id)
 	}
 

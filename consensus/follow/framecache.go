@@ -58,7 +58,7 @@ func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
 	if err := p2p.Unmarshal(encoded, fr); err != nil {
 		return err
 	}
-	if err := fr.check(); err != nil {
+	if err := fr.unpack(); err != nil {
 		return err
 	}
 

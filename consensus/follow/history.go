@@ -22,6 +22,7 @@ const (
 	leftNetwork    = "network"    // it can't be reached, or the stream failed
 	leftSilent     = "silent"     // no frame for too long
 	leftBehind     = "behind"     // it has fewer entries than the replica
+	leftPruned     = "pruned"     // it no longer has the entries that the replica needs
 	leftStale      = "stale"      // it has not heard from its region for too long
 	leftRefused    = "refused"    // it does not serve this node, or not this region
 	leftMalformed  = "malformed"  // it violated the format
@@ -75,7 +76,6 @@ func newPeerHistory(avoidFor time.Duration) *peerHistory {
 
 // choose returns the first peer that may be asked now, or else how long to wait.
 func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
-	h.keep(peers, now)
 	wait = nobodyWait // the list of peers may change
 	for _, p := range peers {
 		c := h.known[p]
@@ -131,6 +131,11 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 	wait = wait/2 + periodic.Jitter(wait/2)
 	c.notBefore = now.Add(wait)
 	return c.failures > 1
+}
+
+// avoided reports whether a peer must wait longer than after an ordinary failure.
+func (h *peerHistory) avoided(p peer.ID) bool {
+	return h.known[p] != nil && time.Until(h.known[p].notBefore) > retryMax
 }
 
 func (h *peerHistory) failing(p peer.ID) bool { return h.known[p] != nil && h.known[p].failures > 0 }

@@ -64,6 +64,7 @@ func TestBookTakesTheNearestThatMayBeAsked(t *testing.T) {
 	if p, _ := b.choose(peers, now.Add(time.Minute)); p != "near" {
 		t.Fatalf("chose %q", p)
 	}
+	b.keep(nil, now)
 	if p, wait := b.choose(nil, now); p != "" || wait != nobodyWait || len(b.known) != 0 {
 		t.Fatalf("with nobody to ask: %q, %v, %d remembered", p, wait, len(b.known))
 	}

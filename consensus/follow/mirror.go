@@ -36,6 +36,7 @@ type Mirror struct {
 	metrics *instrument.Set
 	rebuilt prometheus.Counter
 	signed  expectation
+	sync    *StateSync // may be nil
 
 	size      atomic.Int64  // known number of entries; 0 until the mirror was opened
 	replicaMu sync.RWMutex  // guards replica; the goroutine that opens and closes it may read without the lock
@@ -76,6 +77,10 @@ type MirrorStatus struct {
 func newMirror(s *Mirrors, region string) *Mirror {
 	c := &Mirror{region: region, set: s, feed: NewFeed(0), soundAt: -1}
 	c.status.Region = region
+	if s.cfg.Sync != nil {
+		c.sync = s.cfg.Sync(region)
+	}
+
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_mirror", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total",
 		"Times that the mirror of another region's ledger was discarded and built again.")
@@ -141,7 +146,7 @@ func (c *Mirror) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if errors.Is(err, errPaused) {
+		if err == nil || errors.Is(err, errPaused) {
 			continue
 		}
 
@@ -185,7 +190,8 @@ func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
 	c.closeStandby()
 }
 
-// follow opens the mirror and follows until that fails. It reports whether the mirror has advanced.
+// follow opens the mirror and follows until that fails, or state sync has replaced the store. It reports whether the
+// mirror has advanced.
 func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	replica, err := c.open(ctx)
 	if err != nil {
@@ -216,9 +222,24 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 		f.demoteForgers()
 		err = c.rewritten(ctx, f, fork)
 	}
+	if errors.Is(err, ErrContradicted) {
+		// The snapshot's certificate speaks for the whole region.
+		err = c.keepAndBlame(&forked{agreeing: 1, peers: 1, at: replica.Size(), err: err})
+	}
+	if errors.Is(err, ErrSynced) {
+		return true, c.swap()
+	}
 
 	moved = replica.Size() > from
 	return moved, errors.Join(err, c.detach(replica))
+}
+
+// swap closes the replica, and replaces its store by the one from state sync.
+func (c *Mirror) swap() error {
+	if err := c.detach(c.replica); err != nil {
+		return err
+	}
+	return c.sync.Swap()
 }
 
 func (c *Mirror) followerConfig(replica MirrorReplica) Config {
@@ -228,6 +249,9 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		Region:      c.region,
 		Replica:     replicaInTurn{replica, c.region, c.set.turns},
 		Foreign:     true,
+		Sync:        c.sync,
+		bound:       c.bound,
+		afterFrame:  c.certifier(replica),
 		Peers:       c.peers,
 		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted:  c.executed,
@@ -238,6 +262,31 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		Metrics:     cfg.Metrics,
 		Logger:      cfg.Logger,
 		open:        cfg.open,
+	}
+}
+
+// certifier returns a function that records the region's certificates in a replica. A mirror needs them to write
+// snapshots and to prune.
+func (c *Mirror) certifier(replica MirrorReplica) func(sealedSize int64) error {
+	stored, hasStore := replica.(*storedMirror)
+	if !hasStore || c.set.cfg.Certificate == nil {
+		return nil
+	}
+
+	var size, recorded int64
+	var note []byte
+	return func(sealedSize int64) error {
+		// Hold on to a certificate until its seal comes, because a mirror that lags would never reach the newest.
+		if size <= recorded {
+			size, note = c.set.cfg.Certificate(c.region)
+		}
+		if size <= recorded || size > sealedSize {
+			return nil
+		}
+
+		recorded = size
+		_, err := stored.ApplyCertificate(note)
+		return err
 	}
 }
 
@@ -274,7 +323,11 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	return c.keepAndBlame(fork)
+}
 
+// keepAndBlame reports that the region has dropped entries that were voted for, and returns [errKept].
+func (c *Mirror) keepAndBlame(fork *forked) error {
 	r := &Refused{
 		Origin:   c.region,
 		Index:    fork.at,

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
@@ -86,6 +87,8 @@ type MirrorsConfig struct {
 	Open func(region string) (MirrorReplica, error)
 	// Discard removes the data that Open opened. The mirror is closed.
 	Discard func(region string) error
+	// Sync returns [Config.Sync] for the mirror of a region. It is called once for each, and may be nil.
+	Sync func(region string) *StateSync
 	// Keep returns how many entries of a mirror were voted for or certified. It is called if the region has another
 	// ledger now. If the region no longer has these entries, the mirror is kept, because it may be the last one. See
 	// [EntriesToKeep].
@@ -111,6 +114,8 @@ type MirrorsConfig struct {
 	Standby bool
 	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.
 	LocalVoters func() []peer.ID
+	// Certificate returns the newest verified certificate of a region, or size 0. It must not block, and may be nil.
+	Certificate func(region string) (size int64, note []byte)
 	// Certified returns the number of a region's entries that are known to be certified. A standby with
 	// fewer entries is updated. It must not block.
 	Certified   func(region string) int64
@@ -243,5 +248,10 @@ func (s *Mirrors) Source(region string) (Source, bool) {
 	if c == nil {
 		return Source{}, false
 	}
-	return Source{Lend: c.Read, Feed: c.feed, Age: func() time.Duration { return c.Status().Age }}, true
+
+	src := Source{Lend: c.Read, Feed: c.feed, Age: func() time.Duration { return c.Status().Age }}
+	if c.sync != nil {
+		src.Snapshots = func() *snapshot.Folder { return snapshot.NewFolder(snapshot.DirOf(c.sync.Dir)) }
+	}
+	return src, true
 }

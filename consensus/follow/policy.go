@@ -52,6 +52,9 @@ func EntriesToKeep(
 
 	held := func(c *checkpoint.Checkpoint) (int64, error) {
 		root, err := v.Ledger().Root(c.Size)
+		if errors.Is(err, fsm.ErrPruned) {
+			return v.Ledger().First() // only certified entries are pruned
+		}
 		if root != c.Root {
 			return 0, err
 		}
@@ -87,6 +90,39 @@ func EntriesToKeep(
 	return keep, err
 }
 
+// bound returns the checkpoints that a snapshot must extend to replace the mirror v: those of this region's lock, and
+// the part of the mirror that must be kept.
+func (c *Mirror) bound(v *fsm.View) (bound []checkpoint.Checkpoint, err error) {
+	keep, err := c.set.cfg.Keep(c.region, v)
+	if err != nil {
+		return nil, err
+	}
+	if keep > 0 {
+		root, err := v.Ledger().Root(keep)
+		if err != nil {
+			return nil, err
+		}
+		bound = append(bound, checkpoint.Checkpoint{Size: keep, Root: root})
+	}
+
+	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
+	if errors.Is(err, fsm.ErrNotFound) {
+		return bound, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	for _, note := range slices.Concat(lock.Notes, lock.Taken) {
+		locked, err := fsm.UnverifiedCheckpoint(note)
+		if err != nil {
+			return nil, err
+		}
+		bound = append(bound, *locked)
+	}
+	return bound, nil
+}
+
 // PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
 // evidence against it, and a mirror that is larger than the free space that is left. So a region that records without
 // end cannot stop this region or the other mirrors.
@@ -100,7 +136,7 @@ func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64
 	if err != nil {
 		return "" // the disk monitor reports this
 	}
-	if used := folderBytes(dir); used > free {
+	if used := folderBytes(dir) + folderBytes(syncDirOf(dir)); used > free {
 		return fmt.Sprintf("its mirror takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free>>20)
 	}
 	return ""

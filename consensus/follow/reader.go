@@ -52,14 +52,23 @@ type frameReader struct {
 	frames *FrameCache // may be nil
 }
 
-func (in *frameReader) next() *arrival {
+// read reads a frame. The error is a *fault.
+func (in *frameReader) read() (*sharedFrame, error) {
 	watchdog := progress.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
 	shared, err := in.frames.read(watchdog.Reader(in.stream))
 	if inTime := watchdog.Stop(); !inTime {
-		return &arrival{err: &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}}
+		return nil, &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
 	}
 	if err != nil {
-		return &arrival{err: leaveReason(err)}
+		return nil, leaveReason(err)
+	}
+	return shared, nil
+}
+
+func (in *frameReader) next() *arrival {
+	shared, err := in.read()
+	if err != nil {
+		return &arrival{err: err}
 	}
 
 	a := &arrival{frame: shared.frame, received: time.Now()}

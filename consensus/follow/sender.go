@@ -199,5 +199,8 @@ func frameOf(src *Source, pos *position) (f *frame, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("serve entries: %w", err)
 	}
-	return f, no
+	if no != nil {
+		return f, no
+	}
+	return f, f.compress()
 }

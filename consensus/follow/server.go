@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 )
@@ -55,6 +56,8 @@ type Source struct {
 	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for
 	// a member.
 	Age func() time.Duration
+	// Snapshots returns the ledger's snapshots, for state sync. It may be nil.
+	Snapshots func() *snapshot.Folder
 }
 
 // source returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
@@ -167,6 +170,17 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) erro
 		return srv.refuse(stream, &frame{}, err)
 	}
 
+	switch {
+	case want.Snapshot != nil:
+		return srv.refuse(stream, &frame{}, srv.sendSnapshot(stream, &src, *want.Snapshot))
+	case want.Batches != nil:
+		return srv.refuse(stream, &frame{}, srv.sendBatches(stream, &src, *want.Batches))
+	case want.PrefersSnapshot:
+		if first := src.snapshotFirst(); first > want.From {
+			return srv.refuse(stream, &frame{First: first}, &refusal{refusedPruned, "start from a snapshot"})
+		}
+	}
+
 	sending := srv.newSender(from, stream, src, want)
 	unsubscribe := src.Feed.subscribe(sending)
 	sending.task.Start(0, sending.sendNew)
@@ -235,7 +249,6 @@ func (srv *Server) refuse(s Stream, f *frame, err error) error {
 	f.Kind = frameRefusal
 	f.Code = no.code
 	f.Detail = no.detail
-	f.Root = nil
 	if writeErr := srv.write(s, f); writeErr != nil {
 		return errors.Join(errGone, writeErr)
 	}
@@ -252,7 +265,7 @@ func (srv *Server) write(s Stream, f *frame) error {
 		}
 	})
 
-	err := p2p.WriteMessage(out, FrameBytesMax, f)
+	err := p2p.WriteMessage(out, FrameBytesMax, f.onWire())
 	if inTime := slow.Stop(); !inTime {
 		return fmt.Errorf("%w: it did not accept a frame within %v", errSlowReader, limit)
 	}

@@ -2,6 +2,7 @@ package follow
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -116,6 +117,10 @@ func (f *Follower) checkSigned(document bool) error {
 			sameRoot, sameSeal, err = reproduces(v, signed)
 			return err
 		})
+		if errors.Is(err, fsm.ErrPruned) {
+			// The mirror has passed a later checkpoint that is certified, so no peer owes this one.
+			sameRoot, sameSeal, err = true, true, nil
+		}
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrReplica, err)
 		}

@@ -21,12 +21,34 @@ type position struct {
 
 // begin finds the first seal, and returns the root of the entries that the follower has.
 func (pos *position) begin(v *fsm.View) (root []byte, err error) {
-	if pos.seal, err = v.SealFrom(pos.sealsFrom); err != nil {
+	if pos.seal, err = v.SealCovering(pos.sealsFrom); err != nil {
 		return nil, err
 	}
 	pos.begun = true
 	h, err := v.Ledger().Root(pos.next)
 	return h[:], err
+}
+
+// checkPruned returns a refusal and completes its frame if the next entry was pruned, which can also happen to a
+// stream that is under way. It skips pruned seals, because followers count seals by themselves.
+func (pos *position) checkPruned(v *fsm.View, fr *frame) error {
+	first, err := v.Ledger().First()
+	if err != nil {
+		return err
+	}
+	if pos.next >= first {
+		firstSeal, err := v.FirstSeal()
+		pos.seal = max(pos.seal, firstSeal)
+		return err
+	}
+
+	// Hashes are kept longer than entries. The root shows a mirror that the region still has what it voted for.
+	if root, err := v.Ledger().Root(pos.next); err == nil && !pos.begun {
+		fr.Root = root[:]
+	}
+
+	fr.First = first
+	return &refusal{refusedPruned, fmt.Sprintf("this node has pruned the entries before %d", first)}
 }
 
 // same reports whether the next frame is the same at both positions.
@@ -60,6 +82,9 @@ func nextFrame(view *fsm.View, age time.Duration, pos *position) (*frame, error)
 		return fr, &refusal{refusedBeyond, fmt.Sprintf("this node is behind: it has %d entries and %d seals, "+
 			"and the request starts at entry %d and seal %d; ask another node",
 			fr.Size, fr.Seals, pos.next, pos.seal)}
+	}
+	if err := pos.checkPruned(view, fr); err != nil {
+		return fr, err
 	}
 	if !pos.begun {
 		if fr.Root, err = pos.begin(view); err != nil {

@@ -24,6 +24,8 @@ type FollowerStatus struct {
 	Refused    string    // the last wrong thing that a peer sent since the replica advanced
 	EarlyUntil time.Time // when the next entry of a foreign ledger can be accepted; zero unless it is early
 	Diverged   string    // why the follower stopped, if the replica has diverged
+	Sync       SyncProgress
+	SyncError  string // why the last attempt at state sync failed, unless the replica has advanced since
 }
 
 // Status returns the follower's status. It is safe for concurrent use.
@@ -65,6 +67,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	f.status.EarlyUntil = time.Time{}
 	if advanced {
 		f.status.Refused = ""
+		f.status.SyncError = ""
 	}
 	if f.status.LagEntries > 0 {
 		return
@@ -74,5 +77,17 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.currentAt) {
 		f.currentAt = at
 		f.status.CaughtUp = true
+	}
+}
+
+// SyncText describes the state sync that the replica waits for, or returns "".
+func (s *FollowerStatus) SyncText() string {
+	switch {
+	case s.Sync.Step != "":
+		return s.Sync.String()
+	case s.SyncError != "":
+		return "state sync will try again: " + s.SyncError
+	default:
+		return ""
 	}
 }

@@ -67,6 +67,7 @@ func leaveReason(err error) *fault {
 
 func (f *Follower) request() *requestBody {
 	b := &requestBody{Region: f.cfg.Region, From: f.at.size, SealsFrom: max(f.at.size, f.at.sealedSize+1)}
+	b.PrefersSnapshot = f.prefersSnapshot()
 	if digest, ok := f.cfg.Replica.Holds(); ok {
 		b.Holds = digest[:]
 	}
@@ -124,6 +125,12 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 	if err := f.applyWhenDue(ctx, p, a); err != nil {
 		return err
 	}
+	if f.cfg.afterFrame != nil {
+		if err := f.cfg.afterFrame(f.at.sealedSize); err != nil {
+			return fmt.Errorf("%w: %w", ErrReplica, err)
+		}
+	}
+
 	if f.cfg.once && a.frame.Kind == frameHeartbeat {
 		return errCaughtUp
 	}
@@ -188,8 +195,10 @@ func (f *Follower) apply(a *arrival) (advanced bool, err error) {
 		return f.applySeal(fr.Seal)
 	case frameHeartbeat:
 		return false, f.heartbeat(fr)
-	default:
+	case frameRefusal:
 		return false, f.refused(fr)
+	default:
+		return false, outOfOrder("a frame of kind %d that was not requested", fr.Kind)
 	}
 }
 
@@ -231,6 +240,10 @@ func (f *Follower) heartbeat(fr *frame) error {
 
 // refused returns the reason to leave a peer that has sent a refusal.
 func (f *Follower) refused(fr *frame) error {
+	if fr.Code == refusedPruned {
+		return &fault{reason: leftPruned, err: &prunedError{fr.First}}
+	}
+
 	no := &refusal{fr.Code, fr.Detail}
 	if fr.Code == refusedBeyond {
 		// A forged ledger can be longer than the true one, so a peer with fewer entries may be right.
@@ -383,6 +396,13 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	f.metrics.seals.Inc()
 	if err := f.readPosition(); err != nil {
 		return true, err
+	}
+
+	// A peer has the entries after all, so an unfinished state sync only takes room.
+	if len(f.survey.pruned(f.at.size)) == 0 {
+		if err := f.cfg.Sync.Abandon(); err != nil {
+			f.cfg.Logger.Debug("cannot remove the files of an unfinished state sync", "error", err)
+		}
 	}
 
 	f.cfg.OnExecuted(s) // the replica has computed the same seal

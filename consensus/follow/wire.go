@@ -54,6 +54,12 @@ type requestBody struct {
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// Holds is the digest of the federation document that the follower has.
 	Holds []byte `cbor:"6,keyasint,omitempty"`
+	// PrefersSnapshot asks the server to answer as if it had pruned all that its newest snapshot replaces.
+	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
+
+	// State sync asks for one of these instead of entries and seals.
+	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
+	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
 }
 
 func (r *requestBody) check() error {
@@ -75,6 +81,9 @@ func (r *requestBody) check() error {
 		return fmt.Errorf("%w: seals of at least %d entries, with entries from %d on",
 			ErrMalformed, r.SealsFrom, r.From)
 	}
+	if r.Snapshot != nil {
+		return r.Snapshot.check()
+	}
 	return nil
 }
 
@@ -85,6 +94,8 @@ const (
 	frameHeartbeat = 3
 	frameRefusal   = 4
 	frameDocument  = 5
+	frameSnapshot  = 6
+	frameBatch     = 7
 )
 
 // Codes of refusals.
@@ -93,6 +104,8 @@ const (
 	refusedMalformed = "malformed" // the request is invalid
 	refusedRegion    = "region"    // this region is not served
 	refusedBeyond    = "beyond"    // the follower has more than the server
+	refusedPruned    = "pruned"    // the server's entries begin later, at the frame's First
+	refusedSnapshot  = "snapshot"  // the server has no snapshot
 )
 
 // frame is a message from the server, with the server's state when it was made.
@@ -107,7 +120,8 @@ type frame struct {
 	Seal       *wireSeal `cbor:"8,keyasint,omitempty"`
 	Code       string    `cbor:"9,keyasint,omitempty"`
 	Detail     string    `cbor:"10,keyasint,omitempty"`
-	// Root covers the entries before the first requested one. Only the first frame has it, unless that is a refusal.
+	// Root covers the entries before the first requested one. Only the first frame has it. Among refusals, only
+	// refusedPruned may have it.
 	Root []byte `cbor:"20,keyasint,omitempty"`
 
 	Document     []byte `cbor:"11,keyasint,omitempty"` // part of a federation document's canonical form
@@ -116,11 +130,21 @@ type frame struct {
 
 	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that made the entry.
 	AheadMillis int64 `cbor:"14,keyasint,omitempty"`
+
+	Compressed []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: DEFLATE of their CBOR
+	Part       *filePart  `cbor:"16,keyasint,omitempty"`
+	Batch      *wireBatch `cbor:"17,keyasint,omitempty"`
 }
 
 // EncodedBytesMost returns an upper bound for the encoded size.
 func (f *frame) EncodedBytesMost() int {
-	n := frameHeadBytes + len(f.Document)
+	n := frameHeadBytes + len(f.Document) + len(f.Compressed)
+	if f.Part != nil {
+		n += len(f.Part.Data)
+	}
+	if f.Batch != nil {
+		n += len(f.Batch.Edge) + len(f.Batch.Hashes) + len(f.Batch.Proof)
+	}
 	for _, e := range f.Entries {
 		n += len(e) + entryHeadBytes
 	}
@@ -186,7 +210,7 @@ func (f *frame) check() error {
 			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
 	case !f.fieldsMatchKind():
 		return fmt.Errorf("%w: a frame of kind %d has members of another", ErrMalformed, f.Kind)
-	case f.Root != nil && (len(f.Root) != 32 || f.Kind == frameRefusal):
+	case f.Root != nil && (len(f.Root) != 32 || f.Kind == frameRefusal && f.Code != refusedPruned):
 		return fmt.Errorf("%w: a frame of kind %d with a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
 	}
 
@@ -204,6 +228,10 @@ func (f *frame) check() error {
 	case frameHeartbeat:
 	case frameDocument:
 		return f.checkDocument()
+	case frameSnapshot:
+		return f.Part.check()
+	case frameBatch:
+		return f.Batch.check()
 	case frameRefusal:
 		if len(f.Code) > refusalCodeMax || len(f.Detail) > refusalDetailMax {
 			return fmt.Errorf("%w: a refusal of %d and %d bytes", ErrMalformed, len(f.Code), len(f.Detail))
@@ -221,6 +249,8 @@ func (f *frame) fieldsMatchKind() bool {
 	sealOK := f.Seal == nil
 	refusalOK := f.Code == "" && f.Detail == ""
 	documentOK := len(f.Document) == 0 && f.DocumentFrom == 0 && f.DocumentSize == 0
+	partOK := (f.Part != nil) == (f.Kind == frameSnapshot)
+	batchOK := (f.Batch != nil) == (f.Kind == frameBatch)
 
 	switch f.Kind {
 	case frameEntries:
@@ -229,10 +259,13 @@ func (f *frame) fieldsMatchKind() bool {
 		sealOK = f.Seal != nil
 	case frameRefusal:
 		refusalOK = f.Code != ""
+		entriesOK = len(f.Entries) == 0 && (f.First == 0 || f.Code == refusedPruned)
+	case frameBatch:
+		entriesOK = f.First == 0
 	case frameDocument:
 		documentOK = len(f.Document) > 0
 	}
-	return entriesOK && sealOK && refusalOK && documentOK
+	return entriesOK && sealOK && refusalOK && documentOK && partOK && batchOK
 }
 
 func (f *frame) checkEntries() error {
@@ -259,7 +292,7 @@ func readFrame(r io.Reader) (*frame, error) {
 	if err := p2p.ReadMessage(r, FrameBytesMax, &f); err != nil {
 		return nil, err
 	}
-	return &f, f.check()
+	return &f, f.unpack()
 }
 
 func writeRequest(w io.Writer, b *requestBody) error {

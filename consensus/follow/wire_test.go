@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/p2p"
@@ -53,6 +54,9 @@ func goodFrames() []frame {
 		{Kind: frameHeartbeat, Root: bytes.Repeat([]byte{9}, 32)},
 		{Kind: frameRefusal, Size: 9, Code: refusedBeyond, Detail: "behind"},
 		{Kind: frameDocument, Size: 9, Document: []byte("ab"), DocumentFrom: 3, DocumentSize: 5},
+		{Kind: frameRefusal, Size: 900, Code: refusedPruned, First: 256, Root: make([]byte, 32)},
+		{Kind: frameSnapshot, Part: &filePart{At: filePosition{Size: 9, Offset: 3}, Total: 5, Data: []byte("ab")}},
+		*batchFrame(&fsm.Batch{From: 256, Edge: []ledger.Hash{{1}}, Hashes: []ledger.Hash{{2}}, Proof: []ledger.Hash{{3}}}),
 	}
 }
 
@@ -212,6 +216,7 @@ func FuzzReadFrame(f *testing.F) {
 		f.Add(append(bytes.Clone(b), b...))
 	}
 
+	f.Add(encoded(f, compressedFrame(f, repeat(8))))
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff})
 	f.Add(framed(1, 0xbf, 0xff))
 	f.Add(append(framed(1), '0')) // only a version
@@ -233,6 +238,9 @@ func FuzzReadFrame(f *testing.F) {
 
 			if got.Kind == frameEntries && (len(got.Entries) == 0 || len(got.Entries) > FrameEntriesMax || got.First+int64(len(got.Entries)) > got.Size) {
 				t.Fatalf("taken: %d entries from %d of %d", len(got.Entries), got.First, got.Size)
+			}
+			if got.Kind == frameBatch {
+				_ = got.batch()
 			}
 			if got.Kind == frameSeal {
 				_ = got.Seal.seal().Body()

@@ -7,6 +7,8 @@
 // at each linearizable read. If the ledgers differ, the member stops answering, discards its ledger and follows again.
 // There is one exception. If the region has lost certified entries that the member has, the member keeps its ledger,
 // which may be the last copy.
+//
+// A member whose peers have pruned the entries that it lacks continues from a snapshot; see [follow.StateSync].
 package member
 
 import (
@@ -152,14 +154,30 @@ func (m *Member) Run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // this node is stopping
 		}
-		if !errors.Is(cause, follow.ErrForked) {
-			return cause
+
+		err := cause
+		switch {
+		case errors.Is(cause, follow.ErrSynced):
+			err = m.swap(ctx)
+		case errors.Is(cause, follow.ErrForked):
+			err = m.replace(ctx, r, cause)
 		}
-		if err := m.replace(ctx, r, cause); err != nil {
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// swap replaces the state by the one from state sync.
+func (m *Member) swap(ctx context.Context) error {
+	if err := m.Close(); err != nil {
+		return err
+	}
+	if err := m.cfg.Follow.Sync.Swap(); err != nil {
+		return err
+	}
+	return m.open(ctx, nil, false)
 }
 
 // replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
@@ -212,6 +230,9 @@ func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err er
 		there, err := m.cfg.RegionPrefix(ctx, here.Size)
 		if err == nil && there.Root == here.Root {
 			break
+		}
+		if errors.Is(err, fsm.ErrPruned) {
+			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
 		}
 		if err == nil {
 			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node has: "+

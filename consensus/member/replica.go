@@ -100,6 +100,9 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 	}
 
 	here, err := fsm.Query(r.State, func(v *fsm.View) (read.Prefix, error) { return read.PrefixOf(v, c.Size) })
+	if errors.Is(err, fsm.ErrPruned) {
+		return nil // the ledger has a later certificate
+	}
 	if err != nil {
 		return err
 	}

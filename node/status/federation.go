@@ -504,6 +504,9 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			status.Reason = st.Paused
 		case !st.Open:
 			status.Reason = st.Error
+		case st.SyncText() != "":
+			status.Following = false
+			status.Reason = st.SyncText()
 		case !st.Following:
 			status.Reason = st.LastError
 			status.Denied = strings.Contains(st.LastError, p2p.ErrCallRefused.Error())

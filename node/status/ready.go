@@ -32,6 +32,8 @@ func (rp *Reporter) NotReady() string {
 
 	s, open := rp.Member.Status()
 	switch {
+	case s.SyncText() != "":
+		return "this member starts from a snapshot; " + s.SyncText()
 	case !open || !s.Following:
 		if why := rp.PeerManager.Refusal(); why != "" {
 			return "the region refuses this member: " + why

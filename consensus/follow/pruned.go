@@ -1,0 +1,89 @@
+package follow
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+)
+
+// Nobody can prove that it has pruned, and state sync leaves a gap in what this node has executed. So when a peer says
+// that it has pruned, the follower first asks the others, because one of them may still have the entries.
+
+// surveyMax is how many peers are asked for pruned entries, nearest first.
+const surveyMax = 16
+
+// prunedError is the answer of a peer whose entries begin after the replica's end.
+type prunedError struct{ first int64 }
+
+func (e *prunedError) Error() string {
+	return fmt.Sprintf("the peer serves entries only from %d on, and a snapshot instead of earlier ones", e.first)
+}
+
+func (e *prunedError) Unwrap() error { return fsm.ErrPruned }
+
+// survey has the peers that were left since one said that it has pruned, each with its first entry or 0.
+type survey map[peer.ID]int64
+
+// pruned returns the peers that cannot continue a replica of this size, by their own word.
+func (s survey) pruned(size int64) (peers []peer.ID) {
+	for p, first := range s {
+		if first > size {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+// candidates returns the peers that may be followed next, the best first. A survey asks each peer once.
+func (f *Follower) candidates() []peer.ID {
+	return slices.DeleteFunc(f.cfg.signed.order(f.peers()), func(p peer.ID) bool {
+		_, asked := f.survey[p]
+		return asked || f.history.avoided(p)
+	})
+}
+
+// needsSync records why a peer was left, and reports whether it is time for state sync.
+func (f *Follower) needsSync(left peer.ID, why error) bool {
+	f.survey[left] = 0
+	if gone, ok := errors.AsType[*prunedError](why); ok {
+		f.survey[left] = gone.first
+	}
+
+	pruned := f.survey.pruned(f.at.size)
+	if len(pruned) == 0 {
+		// A single pass never returns to a peer, so it must not wait for those that have failed already.
+		if !f.cfg.once {
+			clear(f.survey)
+		}
+		return false
+	}
+
+	othersToAsk := len(f.survey) < surveyMax && len(f.candidates()) > 0
+	if othersToAsk && !f.prefersSnapshot() {
+		return false
+	}
+
+	clear(f.survey)
+	f.offering = pruned
+	nothingToLose := f.at.size == 0
+	return f.cfg.Sync != nil && (nothingToLose || f.credible(pruned))
+}
+
+// credible reports whether the word of these peers is enough to give up data. That takes two peers, or a region's only
+// voter.
+func (f *Follower) credible(peers []peer.ID) bool {
+	voters := f.peers()
+	if !f.cfg.Foreign {
+		voters = f.others(f.cfg.Voters())
+	}
+	return len(peers) > 1 || len(peers) == 1 && slices.Equal(peers, voters)
+}
+
+// prefersSnapshot reports whether the replica is new, and would execute old entries only to prune them.
+func (f *Follower) prefersSnapshot() bool {
+	return f.at.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
+}

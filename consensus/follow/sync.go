@@ -1,0 +1,343 @@
+package follow
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// State sync builds a new store beside the replica's. It fetches a snapshot, and then the hashes and entries that
+// belong to it. The importer verifies all of that against the snapshot's certificate, so any peer may send it. What
+// has arrived is on the disk, and the next attempt continues there.
+
+const (
+	syncPeersMax = 5
+	// syncTurn is how long one peer sends before the next one does, so that a slow peer costs only its share.
+	syncTurn        = time.Minute
+	syncLogInterval = 10 * time.Second
+)
+
+var (
+	errOutdated = errors.New("the snapshot is too old to continue from")
+	errTurnOver = errors.New("it is the next peer's turn")
+)
+
+// SyncProgress says how far state sync is. The zero value means that none is under way.
+type SyncProgress struct {
+	Step        string
+	Done, Total int64 // bytes of the snapshot, or entries
+}
+
+// Values of [SyncProgress.Step].
+const (
+	stepSnapshot = "fetching the snapshot"
+	stepEntries  = "fetching the entries of the snapshot"
+	stepVerify   = "verifying the state"
+)
+
+// String returns a phrase for operators.
+func (p SyncProgress) String() string {
+	return fmt.Sprintf("state sync is %s: %d%% done", p.Step, 100*p.Done/max(p.Total, 1))
+}
+
+// syncAttempt is one attempt at state sync. It ends when no peer helps any more.
+type syncAttempt struct {
+	*StateSync
+	follower *Follower
+	peers    []peer.ID
+	pruned   []peer.ID // those that no longer have what the snapshot needs
+	bound    []checkpoint.Checkpoint
+	store    store.Store // in folderImporting; may be nil
+	importer *fsm.Import // nil until a snapshot is verified
+	loggedAt time.Time
+}
+
+// sync makes one attempt. It returns [ErrSynced], [ErrContradicted], or why another attempt is needed.
+func (f *Follower) sync(ctx context.Context) error {
+	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
+	err := attempt.run(ctx)
+	f.set(func(s *FollowerStatus) { s.Sync = SyncProgress{} })
+
+	switch {
+	case errors.Is(err, ErrSynced):
+		f.cfg.Logger.Info("state sync is complete")
+		return err
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case errors.Is(err, errOutdated), errors.Is(err, snapshot.ErrInvalid), errors.Is(err, ErrMirrorUnusable):
+		// Start again, and prefer the snapshot of another peer.
+		f.cfg.signed.demote(f.snapshotFrom)
+		f.snapshotFailed = !errors.Is(err, errOutdated)
+
+		// The error must not wrap ErrMirrorUnusable, because it says nothing about the replica's own store.
+		err = errors.Join(errors.New(err.Error()), f.cfg.Sync.Abandon())
+	}
+
+	if text := cut(err.Error()); text != f.Status().SyncError {
+		f.cfg.Logger.Warn("state sync has not finished; the node keeps its ledger and tries again", "error", err)
+		f.set(func(s *FollowerStatus) { s.SyncError = text })
+	}
+	return err
+}
+
+// syncPeers returns the peers to fetch from. Those that have just offered a snapshot come first.
+func (f *Follower) syncPeers() []peer.ID {
+	all := f.candidates()
+	offering := slices.DeleteFunc(slices.Clone(all), func(p peer.ID) bool { return !slices.Contains(f.offering, p) })
+	peers := f.others(slices.Concat(offering, all))
+	return f.cfg.signed.order(peers[:min(len(peers), syncPeersMax)])
+}
+
+func (a *syncAttempt) run(ctx context.Context) (err error) {
+	a.tidy = false
+	if a.bound, err = fsm.Query(a.follower.cfg.Replica, a.follower.cfg.bound); err != nil {
+		return err
+	}
+
+	err = a.build(ctx)
+	if err := errors.Join(err, a.closeStore()); err != nil {
+		return err
+	}
+	return a.approve(a.follower.at.size, a.bound)
+}
+
+// ownCertificate returns what a replica of this node's region is bound to: its newest certified checkpoint.
+func ownCertificate(v *fsm.View) ([]checkpoint.Checkpoint, error) {
+	seal, _, err := v.NewestCertificate()
+	if err != nil || seal == nil {
+		return nil, err
+	}
+	return []checkpoint.Checkpoint{*seal.Checkpoint()}, nil
+}
+
+// build completes the store in folderImporting.
+func (a *syncAttempt) build(ctx context.Context) error {
+	if err := a.resume(); err != nil {
+		return err
+	}
+	if a.importer == nil {
+		if err := a.inTurns(ctx, a.fetchSnapshot); err != nil {
+			return err
+		}
+	}
+	if err := os.RemoveAll(a.path(folderParts)); err != nil {
+		return err
+	}
+
+	err := a.fetchEdge(ctx)
+	if err == nil {
+		err = a.inTurns(ctx, a.fetchBatches)
+	}
+
+	allPruned := len(a.pruned) > 0 && len(a.pruned) == len(a.follower.peers())
+	if err != nil && (allPruned || a.follower.credible(a.pruned)) {
+		return fmt.Errorf("%w: %w", errOutdated, err)
+	}
+	if err != nil {
+		return err
+	}
+
+	err = a.importer.Finish(ctx, func(_ string, done, total int64) { a.report(stepVerify, done, total) })
+	if err != nil {
+		return unusable(err)
+	}
+	return nil
+}
+
+// resume opens the import of an earlier attempt, if there is one.
+func (a *syncAttempt) resume() error {
+	if !a.has(folderImporting) {
+		return nil
+	}
+	if err := a.openStore(); err != nil {
+		return err
+	}
+
+	importer, err := fsm.ResumeImport(a.store, a.Machine())
+	switch {
+	case errors.Is(err, fsm.ErrNoImport):
+		return nil
+	case err != nil:
+		return unusable(err)
+	}
+
+	a.importer = importer
+	return nil
+}
+
+func (a *syncAttempt) openStore() error {
+	st, err := a.OpenStore(a.path(folderImporting))
+	if err != nil {
+		return StoreError(err)
+	}
+	a.store = st
+	return nil
+}
+
+func (a *syncAttempt) closeStore() error {
+	st := a.store
+	if st == nil {
+		return nil
+	}
+
+	a.store = nil
+	err := st.Sync()
+	return errors.Join(err, st.Close())
+}
+
+// inTurns calls fetch with one peer after the other until it succeeds, or each peer has failed once.
+func (a *syncAttempt) inTurns(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
+	err := errNoPeer
+	for line := slices.Clone(a.peers); len(line) > 0; line = line[1:] {
+		p := line[0]
+		if a.follower.history.avoided(p) {
+			continue
+		}
+
+		err = fetch(ctx, p)
+		switch {
+		case errors.Is(err, errTurnOver):
+			line = append(line, p)
+		case ctx.Err() != nil || !a.blame(p, err):
+			return err
+		}
+	}
+	return err
+}
+
+// blame records an error and returns true if it is the peer's fault.
+func (a *syncAttempt) blame(p peer.ID, err error) bool {
+	why, ok := errors.AsType[*fault](err)
+	if !ok {
+		return false
+	}
+
+	if why.reason == leftPruned && !slices.Contains(a.pruned, p) {
+		a.pruned = append(a.pruned, p)
+	}
+
+	f := a.follower
+	f.metrics.left.WithLabelValues(why.reason).Inc()
+	f.logLeft(p, why, f.history.left(p, why, time.Now()))
+	return true
+}
+
+// fetchEdge adds the first batch, which decides where the new store's hashes begin. A peer that withheld old hashes
+// would keep this region from proving that the ledger extends its locks, so the batch that begins earliest is taken.
+func (a *syncAttempt) fetchEdge(ctx context.Context) error {
+	want, more := a.importer.Next()
+	if !more || !want.Edge {
+		return nil
+	}
+	for i := range a.bound {
+		want.From = min(want.From, a.bound[i].Size-1)
+	}
+
+	type offer struct {
+		peer  peer.ID
+		batch *fsm.Batch
+	}
+	var offers []offer
+	err := errNoPeer
+	for _, p := range a.peers {
+		err = a.receive(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
+			offers = append(offers, offer{p, fr.batch()})
+			return true, nil
+		})
+		a.blame(p, err)
+	}
+
+	slices.SortStableFunc(offers, func(x, y offer) int { return cmp.Compare(x.batch.From, y.batch.From) })
+	for _, o := range offers {
+		if err = a.add(o.batch); !a.blame(o.peer, err) {
+			break
+		}
+	}
+	return err
+}
+
+// fetchBatches adds the batches of one peer until the import has all.
+func (a *syncAttempt) fetchBatches(ctx context.Context, p peer.ID) error {
+	want, more := a.importer.Next()
+	if !more {
+		return nil
+	}
+
+	return a.receive(ctx, p, &requestBody{Batches: &want}, frameBatch, func(fr *frame) (bool, error) {
+		err := a.add(fr.batch())
+		_, more := a.importer.Next()
+		return !more, err
+	})
+}
+
+func (a *syncAttempt) add(batch *fsm.Batch) error {
+	err := a.importer.Add(batch)
+	if errors.Is(err, fsm.ErrBatch) {
+		return &fault{reason: leftEntry, err: err}
+	}
+	if err != nil {
+		return unusable(err)
+	}
+
+	done, total := a.importer.Progress()
+	a.report(stepEntries, done, total)
+	return nil
+}
+
+// receive sends a request, and passes frames of one kind to take until that is done or the peer's turn is over.
+func (a *syncAttempt) receive(
+	ctx context.Context, p peer.ID, request *requestBody, kind uint8, take func(*frame) (done bool, err error),
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	request.Region = a.follower.cfg.Region
+	stream, err := a.follower.send(ctx, p, request)
+	if err != nil {
+		return leaveReason(err)
+	}
+
+	in := &frameReader{stream: stream}
+	for began := time.Now(); time.Since(began) < syncTurn; {
+		shared, err := in.read()
+		if err != nil {
+			return err
+		}
+
+		switch fr := shared.frame; {
+		case fr.Code == refusedPruned:
+			return &fault{reason: leftPruned, err: &refusal{fr.Code, fr.Detail}}
+		case fr.Kind == frameRefusal:
+			return &fault{reason: leftBehind, err: &refusal{fr.Code, fr.Detail}}
+		case fr.Kind != kind:
+			return outOfOrder("a frame of kind %d instead of %d", fr.Kind, kind)
+		}
+
+		if done, err := take(shared.frame); done || err != nil {
+			return err
+		}
+	}
+	return errTurnOver
+}
+
+// report shows the progress in the status, and now and then in the log.
+func (a *syncAttempt) report(step string, done, total int64) {
+	newStep := a.follower.Status().Sync.Step != step
+	a.follower.set(func(s *FollowerStatus) { s.Sync = SyncProgress{step, done, total} })
+
+	if newStep || time.Since(a.loggedAt) >= syncLogInterval {
+		a.loggedAt = time.Now()
+		a.follower.cfg.Logger.Info("state sync", "step", step, "done", done, "total", total)
+	}
+}

@@ -1,0 +1,131 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm/snapshot"
+)
+
+// fetchSnapshot fetches the rest of a peer's snapshot, and begins the import with it. Each peer has its own file here,
+// because their snapshots may differ.
+func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
+	file, err := a.openPart(p)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }() // the file has a checksum
+
+	resumed, err := a.download(ctx, p, file)
+	if err != nil {
+		return err
+	}
+
+	err = a.begin(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
+	if !errors.Is(err, snapshot.ErrInvalid) && !errors.Is(err, errOutdated) {
+		a.follower.snapshotFrom = p
+		return err
+	}
+
+	// A crash of this node may have damaged the earlier parts of a file, which says nothing against the peer.
+	why := &fault{reason: leftEntry, err: err}
+	if resumed || errors.Is(err, errOutdated) {
+		why.reason = leftBehind
+	}
+	return errors.Join(why, file.Truncate(0))
+}
+
+// openPart opens or creates a peer's file. It removes those of peers that are no longer asked, to limit their number.
+func (a *syncAttempt) openPart(p peer.ID) (*os.File, error) {
+	dir := a.path(folderParts)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, file := range files {
+		if slices.ContainsFunc(a.peers, func(asked peer.ID) bool { return asked.String() == file.Name() }) {
+			continue
+		}
+		if err := os.Remove(filepath.Join(dir, file.Name())); err != nil {
+			return nil, err
+		}
+	}
+
+	return os.OpenFile(filepath.Join(dir, p.String()), os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // base 58
+}
+
+// download completes a file. resumed is true if a part of it is from an earlier call.
+func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (resumed bool, err error) {
+	var at filePosition
+	if info, err := snapshot.ReadInfo(file); err == nil {
+		at.Size = info.Size
+		if at.Offset, err = file.Seek(0, io.SeekEnd); err != nil {
+			return false, err
+		}
+	}
+
+	resumed = true
+	err = a.receive(ctx, p, &requestBody{Snapshot: &at}, frameSnapshot, func(fr *frame) (bool, error) {
+		part := fr.Part
+		complete := part.end() == part.Total
+
+		// The peer begins a newer snapshot if it no longer has the requested one.
+		if resumed && part.At.Offset == 0 {
+			resumed = false
+			at = part.At
+			if err := file.Truncate(0); err != nil {
+				return false, err
+			}
+		}
+		if part.At != at || !complete && len(part.Data) < frameEntriesBytes {
+			return false, outOfOrder("%d bytes from %d on of snapshot %d, instead of a full part from %d on of %d",
+				len(part.Data), part.At.Offset, part.At.Size, at.Offset, at.Size)
+		}
+
+		_, err := file.WriteAt(part.Data, at.Offset)
+		at.Offset = part.end()
+		a.report(stepSnapshot, at.Offset, part.Total)
+		return complete, err
+	})
+	return resumed, err
+}
+
+// begin verifies a snapshot and puts its state into an empty store.
+func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
+	if err := a.closeStore(); err != nil {
+		return err
+	}
+	if err := a.remove(folderImporting); err != nil {
+		return err
+	}
+	if err := a.openStore(); err != nil {
+		return err
+	}
+
+	importer, err := snapshot.Import(ctx, a.store, a.Machine(), file)
+	if err != nil {
+		return err
+	}
+
+	// The certified horizon shows whether peers were allowed to prune what the replica lacks.
+	if want, _ := importer.Next(); want.First <= a.follower.at.size {
+		closeErr := a.closeStore()
+		err = fmt.Errorf("%w: it needs the entries from %d on, and this node has %d",
+			errOutdated, want.First, a.follower.at.size)
+		return errors.Join(err, closeErr, a.remove(folderImporting))
+	}
+
+	a.importer = importer
+	return a.store.Sync()
+}

@@ -1,0 +1,176 @@
+package follow
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// ErrSynced is returned by [Follower.Run] when state sync has built a verified store beside the replica's. The caller
+// closes the replica, calls [StateSync.Swap], and opens the replica again.
+var ErrSynced = errors.New("state sync has a newer state for this replica")
+
+// ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
+var ErrContradicted = errors.New("the region's snapshot contradicts what this node has")
+
+// Folders in [StateSync.workDir].
+const (
+	folderParts     = "parts"     // the snapshot's file, as far as each peer has sent it
+	folderImporting = "importing" // the new store
+	folderReplaced  = "replaced"  // the old store, until it is removed
+)
+
+// StateSync says where and how a replica starts from a snapshot. One goroutine at a time may use it.
+type StateSync struct {
+	Dir         string // of the replica's store
+	OpenStore   func(dir string) (store.Store, error)
+	RemoveStore func(dir string) error
+	Machine     func() fsm.Config
+	// KeepAll says that the node deletes no entries. It uses a snapshot only if no peer has the entries, and sets its
+	// old store aside.
+	KeepAll bool
+	Logger  *slog.Logger
+
+	asideSize int64 // entries of the old store if Swap must keep it, or else 0
+	tidy      bool  // workDir does not exist
+}
+
+func syncDirOf(storeDir string) string { return storeDir + ".sync" }
+
+func (s *StateSync) workDir() string           { return syncDirOf(s.Dir) }
+func (s *StateSync) path(folder string) string { return filepath.Join(s.workDir(), folder) }
+
+// Swap puts the new store in the place of the closed replica's, after [ErrSynced]. If the node stops between the two
+// renames, it starts with an empty replica, whose state sync finds the new store complete.
+func (s *StateSync) Swap() error {
+	if err := s.remove(folderReplaced); err != nil {
+		return err
+	}
+
+	old := s.path(folderReplaced)
+	if s.asideSize > 0 {
+		old = fmt.Sprintf("%s.until-%d", s.Dir, s.asideSize)
+		s.Logger.Warn("state sync has skipped entries that no peer has any more; the region's archive may have them. "+
+			"The earlier entries stay in a folder that the node no longer reads or deletes",
+			"folder", old, "entries", s.asideSize)
+	}
+
+	if err := renameDir(s.Dir, old); err != nil {
+		return err
+	}
+	if err := renameDir(s.path(folderImporting), s.Dir); err != nil {
+		return err
+	}
+	return s.Abandon()
+}
+
+// Abandon removes what an unfinished state sync has fetched. It does nothing if s is nil.
+func (s *StateSync) Abandon() error {
+	if s == nil || s.tidy {
+		return nil
+	}
+
+	for _, folder := range []string{folderImporting, folderReplaced} {
+		if err := s.remove(folder); err != nil {
+			return err
+		}
+	}
+
+	err := os.RemoveAll(s.workDir())
+	s.tidy = err == nil
+	return err
+}
+
+// remove removes a store. It renames the store first, so that a crash leaves no half of it under a name that counts.
+func (s *StateSync) remove(folder string) error {
+	if !s.has(folder) {
+		return nil
+	}
+
+	if folder != folderReplaced {
+		if err := s.remove(folderReplaced); err != nil {
+			return err
+		}
+		if err := renameDir(s.path(folder), s.path(folderReplaced)); err != nil {
+			return err
+		}
+	}
+	return s.RemoveStore(s.path(folderReplaced))
+}
+
+func (s *StateSync) has(folder string) bool {
+	_, err := os.Stat(s.path(folder))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+func renameDir(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return fmt.Errorf("state sync: %w", err)
+	}
+	return durable.SyncDirs(filepath.Dir(to), filepath.Dir(from))
+}
+
+// approve returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound to these
+// checkpoints.
+func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint) error {
+	st, err := s.OpenStore(s.path(folderImporting))
+	if err != nil {
+		return StoreError(err)
+	}
+	imported, err := OpenMirror(st, s.Machine())
+	if err != nil {
+		return err
+	}
+
+	newer := imported.Size() > size
+	proved, err := fsm.Query(imported, func(v *fsm.View) (bool, error) { return extends(v, bound) })
+	if err := errors.Join(err, imported.Close()); err != nil {
+		return err
+	}
+	if !newer {
+		return errOutdated
+	}
+
+	// Without a proof that the new ledger extends the old one, the old store may be the only evidence of a fork.
+	s.asideSize = 0
+	if s.KeepAll || !proved {
+		s.asideSize = size
+	}
+	return ErrSynced
+}
+
+// extends returns [ErrContradicted] if a ledger has another root than a checkpoint that it reaches. proved is false if
+// it lacks the hashes to tell.
+func extends(v *fsm.View, bound []checkpoint.Checkpoint) (proved bool, err error) {
+	size, err := v.Ledger().Size()
+	if err != nil {
+		return false, err
+	}
+
+	proved = true
+	for i := range bound {
+		c := &bound[i]
+		if c.Size > size {
+			continue
+		}
+
+		switch root, err := v.Ledger().Root(c.Size); {
+		case errors.Is(err, fsm.ErrPruned):
+			proved = false
+		case err != nil:
+			return false, err
+		case root != c.Root:
+			return false, fmt.Errorf("%w: its first %d entries have root %x, but %x was attested or voted for",
+				ErrContradicted, c.Size, root[:], c.Root)
+		}
+	}
+	return proved, nil
+}
