@@ -162,12 +162,16 @@ func (n *Node) pauseMirror(region string) string {
 }
 
 func (n *Node) freeBytes() (int64, error) {
+	free, err := n.freeSpace()
+	return free.Bytes, err
+}
+
+func (n *Node) freeSpace() (region.Space, error) {
 	measure := n.cfg.Raft.FreeSpace
 	if measure == nil {
 		measure = region.FreeSpace
 	}
-	free, err := measure(n.home.Dir)
-	return free.Bytes, err
+	return measure(n.home.Dir)
 }
 
 func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {

@@ -39,6 +39,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
@@ -55,6 +56,8 @@ type Node struct {
 	metrics  *status.Metrics
 	status   *status.Reporter
 	history  status.History // empty without the HTTP API
+	pruner   *retention.Pruner
+	meter    *retention.Meter // nil without a real disk
 
 	host      host.Host
 	access    *p2p.Access
@@ -112,6 +115,8 @@ type Node struct {
 	certificatesTask periodic.Task // see startCertificatePoll
 	versionsTask     periodic.Task // runs versions.Poll
 	chooseTask       periodic.Task // runs pollChooser
+	pruneTask        periodic.Task // runs Prune
+	measureTask      periodic.Task // runs measureHome
 	closers          closers.List
 
 	failOnce sync.Once
@@ -179,8 +184,9 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
+		n.openRetention,
 		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
-		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks,
+		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
 	} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))
@@ -378,6 +384,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
 	s.Parent = n.relay.ParentStatus()
+	n.addRetention(s)
 
 	digest, digestErr := n.source.Digest()
 	s.VoterHistory = digest

@@ -167,6 +167,10 @@ func (s *Service) startLedger(ctx context.Context) error {
 		return s.startVoter(ctx)
 	}
 
+	if keep := s.keep(); keep > 0 {
+		s.run(func(ctx context.Context) error { return s.trimIndex(ctx, int(keep)) })
+	}
+
 	s.region = t.Region
 	tunnel, stop, err := t.OpenTunnel(s.cfg.Dir, s.cfg.Version, s.cfg.Log)
 	if err != nil {
@@ -185,6 +189,8 @@ func (s *Service) startVoter(ctx context.Context) error {
 	cfg := node.Config{
 		Home:    s.cfg.Dir.Path(userdir.Region),
 		Alone:   true,
+		Keep:    s.keep(),
+		Archive: s.governor.Config.Archive,
 		HTTP:    s.cfg.Dir.URL(),
 		Version: s.cfg.Version,
 		Log:     s.cfg.Log,

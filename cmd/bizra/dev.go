@@ -51,7 +51,8 @@ down.
 With --tree, two more federations, east and west, anchor their ledgers in region a. They have one voter in each
 region.
 
-The next start continues with the same data, keys and ports. To start afresh, delete the folder.
+The next start continues with the same data, keys and ports. To start afresh, delete the folder. The nodes keep the
+last two days with proofs, and delete older entries for good.
 
 This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof,
 every program on this machine can read the entries, and any node on it can join as a member.`,

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
@@ -86,6 +87,13 @@ func writeLaptop(w io.Writer, status *install.Status) {
 	}
 
 	writeLaptopRegion(line, status)
+	if status.Disk != nil && status.Disk.GrowthBytes != nil && !status.DiskFull {
+		line("disk", "%s", page.DiskText(status.Disk))
+	}
+	if status.Keeps != "" {
+		line("keeps", "%s", visible(status.Keeps))
+	}
+
 	writeDenied(line, status.Denied)
 	writeLaptopBacklog(line, status)
 }

@@ -92,6 +92,7 @@ func printStatus(out io.Writer, status *client.Status) {
 	if status.Disk != nil {
 		printDisk(columns, status)
 	}
+	fmt.Fprintf(columns, "keeps\t%s\n", visible(page.RetentionText(status)))
 
 	printVoters(columns, status)
 	printAttestation(columns, status)
@@ -136,7 +137,7 @@ func printLedger(w io.Writer, s *client.Status) {
 
 func printDisk(w io.Writer, s *client.Status) {
 	d := s.Disk
-	free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
+	free := page.DiskText(d)
 	switch {
 	case d.Low && d.FreeBytes >= d.MinBytes:
 		free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -23,6 +24,8 @@ type upOptions struct {
 	wrapMCP  bool
 	team     string
 	noTeam   bool
+	keep     string
+	archive  string
 }
 
 func newUpCommand() *cobra.Command {
@@ -56,7 +59,8 @@ is closed until --no-team opens it again. A laptop does not vote, and keeps no c
   bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
   bizra up --yes        # for scripts: ask nothing
   bizra up --team bz1…  # send the records to a team's region
-  bizra up --no-team    # keep them on this machine again`,
+  bizra up --no-team    # keep them on this machine again
+  bizra up --keep 90d --archive none    # delete older records for good`,
 		RunE: opts.run,
 	}
 
@@ -65,6 +69,10 @@ is closed until --no-team opens it again. A laptop does not vote, and keeps no c
 	cmd.Flags().StringVar(&opts.team, "team", "", "join a team's region with this `LINE`, or with a file that has it")
 	cmd.Flags().BoolVar(&opts.noTeam, "no-team", false, "leave the team, and go back to the ledger of this machine")
 	cmd.MarkFlagsMutuallyExclusive("team", "no-team")
+	cmd.Flags().StringVar(&opts.keep, "keep", "",
+		"delete records after so many `DAYS` of use, such as 90d, or keep all (default: as before, at first all)")
+	cmd.Flags().StringVar(&opts.archive, "archive", "",
+		"`FOLDER` of \"bizra ledger backup\", which must have a record before it is deleted; none: delete for good")
 	cmd.Flags().BoolVar(&opts.observe, "observe", false,
 		"deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
 	cmd.Flags().BoolVar(&opts.approver, "approver", false,
@@ -86,6 +94,8 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		Team:     opts.team,
 		NoTeam:   opts.noTeam,
 		Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
+		Keep:     opts.keep,
+		Archive:  opts.archive,
 	}
 	if isGiven(cmd, "team") && o.Team == "" {
 		return usagef("--team is empty: paste the line that `bizra invite laptop` printed")
@@ -148,6 +158,9 @@ func writeUp(w io.Writer, r *install.UpResult) {
 	writeMCPClients(w, r.MCP)
 	if r.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
+	}
+	if r.Keep != "" {
+		fmt.Fprintf(w, "keeps      %s; archive: %s\n", visible(r.Keep), visible(cmp.Or(r.Archive, "none")))
 	}
 	if !r.Approver {
 		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")

@@ -113,6 +113,14 @@ groups:
           summary: "Node {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left, which is little or lasts less than 3 days."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#a-disk-fills-up
 
+      - alert: BizraPruningLate
+        expr: bizra_retention_late_days >= 2
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Pruning on node {{ $labels.instance }} is {{ $value }} days late, because it waits for the {{ $labels.waits_for }}."
+          runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#pruning-is-late
+
       - alert: BizraCopyPaused
         expr: bizra_mirror_paused == 1 unless on (of) max by (of) (bizra_attest_evidence) == 1
         for: 10m

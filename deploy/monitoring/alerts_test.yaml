@@ -184,6 +184,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="BizraCopyPaused", region="eu", instance="eu-1", of="us"}', value: 1}
 
+  - name: pruning is two days late, or only one
+    interval: 1m
+    input_series:
+      - {series: 'bizra_retention_late_days{region="eu", instance="eu-1", waits_for="archive"}', values: '2x90'}
+      - {series: 'bizra_retention_late_days{region="eu", instance="eu-2", waits_for="archive"}', values: '1x90'}
+    promql_expr_test:
+      - expr: group by (alertname, instance, waits_for) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - {labels: '{alertname="BizraPruningLate", instance="eu-1", waits_for="archive"}', value: 1}
+
   - name: disks fill up
     interval: 1m
     input_series:

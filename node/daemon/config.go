@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/storage/memory"
@@ -33,7 +34,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
-	if err := cmp.Or(o.setJoin(&cfg), o.checkInit(&cfg)); err != nil {
+	if err := cmp.Or(o.setJoin(&cfg), o.checkInit(&cfg), o.setRetention(&cfg)); err != nil {
 		return cfg, err
 	}
 
@@ -103,6 +104,15 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, usage.Errorf("--parent, --parent-name, --anchor-interval: %w", err)
 	}
 	return cfg, nil
+}
+
+// setRetention reads --keep and --archive. Only the node knows whether it votes, and so needs an archive.
+func (o *Options) setRetention(cfg *node.Config) (err error) {
+	if cfg.Keep, err = retention.ParseKeep(o.keep); err != nil {
+		return usage.Errorf("--keep %q: %w", o.keep, err)
+	}
+	cfg.Archive, err = retention.ArchivePath(o.archive)
+	return err
 }
 
 // witnesses parses the values of --witness.

@@ -62,6 +62,7 @@ type Options struct {
 
 	embeddings, embeddingsModel, embeddingsKey string
 
+	keep, archive                    string
 	minFree                          int64
 	snapshotEntries, trailingEntries uint64
 	sealInterval                     time.Duration
@@ -96,6 +97,12 @@ func NewOptions() *Options {
 			"or multiaddrs with /p2p/ID of nodes of the federation, separated by commas")
 	flags.Int64Var(&opts.minFree, "min-free", 512,
 		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
+	flags.StringVar(&opts.keep, "keep", "",
+		"delete entries after so many `DAYS` with proofs, such as 90d, or keep all "+
+			"(default: all on a voter, the constitution's history_days on a member)")
+	flags.StringVar(&opts.archive, "archive", "",
+		"`FOLDER` of \"bizra ledger backup\": the node deletes only what is there, and reads it from there; "+
+			"none: delete for good")
 	flags.StringVar(&opts.pin, "pin", "",
 		"digest that the federation document must have (\"bizra federation show\" prints it)")
 	flags.BoolVar(&opts.openHTTP, "open-http", false,

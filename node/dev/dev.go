@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -43,6 +44,7 @@ const (
 const (
 	userOwner    = "you"
 	firstCredits = 1000 * market.Credit // of each owner
+	keepDays     = 2                    // so that a forgotten trial does not fill the disk
 	retriesMax   = 30                   // of a request; enough for several elections
 )
 
@@ -97,6 +99,7 @@ func create(dir, name string, regions, voters int) error {
 		return err
 	}
 	law.Limits.OpenRegistration = true
+	law.Limits.HistoryDays = keepDays
 	law.Finders = []string{fmt.Sprintf("%x", finderKey.Public())}
 
 	shape := bootstrap.Shape{Voters: voters, Operators: 1, Market: marketRules()}
@@ -195,6 +198,8 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 				Activity:       filepath.Join(own, home.FileActivity),
 				Log:            f.Log,
 				OpenMembership: operator,
+				Keep:           keepDays,
+				Archive:        retention.NoArchive,
 			}
 
 			cfg.Raft.HeartbeatTimeout = patience

@@ -28,7 +28,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-// TrafficDuration is how long the example agents should work. A ledger never shrinks, so they must not work for ever.
+// TrafficDuration is how long the example agents should work. Working all day, they would take gigabytes.
 const TrafficDuration = time.Hour
 
 // firstSessionHaste divides the pauses of the first sessions, so that the pages fill at once.

@@ -113,6 +113,7 @@ func (c *checker) judge(f *facts) {
 
 	c.reads(f, causeKnown)
 	c.records(f.status)
+	c.growth(f.status)
 	c.clocks(f.status)
 	c.findings = append(c.findings, network.findings...)
 }
@@ -143,6 +144,16 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 			"Check again soon. If the number does not shrink, its link or its disk is too slow.")
 	default:
 		c.add("reads", Fault, text, "Check again soon. If it lasts, run `bizra doctor` on each voter.")
+	}
+}
+
+// growth predicts the size of the node's home. The region's problems say if that needs a person.
+func (c *checker) growth(s *client.Status) {
+	if s.Disk != nil && s.Disk.GrowthBytes != nil && !s.Disk.Low {
+		c.add("growth", OK, page.DiskText(s.Disk), "")
+	}
+	if s.Retention.KeepDays > 0 && s.Retention.WaitsFor == "" {
+		c.add("pruning", OK, "keeps "+page.RetentionText(s), "")
 	}
 }
 

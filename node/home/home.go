@@ -37,6 +37,7 @@ const (
 	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
+	FileDisk         = "disk.json"          // the size of the home in the past week
 	FilePeers        = "peers.json"         // address book
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document

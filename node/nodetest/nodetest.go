@@ -30,8 +30,12 @@ type Node struct {
 	URL      string               // address of its HTTP API
 	Document *federation.Document // of its federation
 	Operator *pci.PrivateKey      // key of the region's operator
+	Clock    *Clock
+	// Configure may edit the node's configuration at each start.
+	Configure func(*node.Config)
 
-	fed *fsmtest.Federation
+	fed    *fsmtest.Federation
+	agents int
 
 	dir    string
 	http   string
@@ -42,6 +46,18 @@ type Node struct {
 // Start starts a node and waits until it is ready. It uses the default constitution with open registration.
 // The change functions may edit the federation document first.
 func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, error) {
+	return StartWith(ctx, Options{}, change...)
+}
+
+// Options are the choices of [StartWith].
+type Options struct {
+	// DaysAgo sets the clock back. After as many calls of [Node.PassDay] it is right, and ordinary clients can submit.
+	DaysAgo   int
+	Configure func(*node.Config) // see [Node]
+}
+
+// StartWith is [Start] with options.
+func StartWith(ctx context.Context, opts Options, change ...func(*federation.Document)) (*Node, error) {
 	dir, err := os.MkdirTemp("", "nodetest")
 	if err != nil {
 		return nil, err
@@ -49,6 +65,10 @@ func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, er
 
 	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.Open}, change...)...)
 	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
+	n.Configure = opts.Configure
+	n.Clock = &Clock{Env: node.OSEnv()}
+	n.Clock.Leap(-time.Duration(opts.DaysAgo) * Day)
+
 	if err := n.fed.WriteHome(n.Home(), "a", 0); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
@@ -70,6 +90,14 @@ func (n *Node) Up(ctx context.Context) error {
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
 	cfg.API.Open = true
+	cfg.Env = n.Clock
+	if n.Clock.ahead.Load() != 0 {
+		cfg.Raft.SealInterval = 4 * pollInterval // each day waits for a certificate
+	}
+	if n.Configure != nil {
+		n.Configure(&cfg)
+	}
+
 	started, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err

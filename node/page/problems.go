@@ -110,19 +110,7 @@ func (s *regionView) ownProblems() (list []Problem) {
 		add(now, s.Node+" is not ready", reason, "Wait a moment. If this lasts, see its log."+AskDoctor)
 	}
 
-	if d := s.Disk; d != nil {
-		switch {
-		case d.Low:
-			add(now, "The disk of "+s.Node+" is full",
-				"It has "+format.Bytes(d.FreeBytes)+" left and accepts no records while it leads.",
-				"Make room, or give it a larger disk.")
-		case d.MinBytes > 0 && d.FreeBytes < diskLowTimes*d.MinBytes:
-			add(thisWeek, "The disk of "+s.Node+" is filling up",
-				"It has "+format.Bytes(d.FreeBytes)+" left. Below "+format.Bytes(d.MinBytes)+
-					" it accepts no records while it leads.",
-				"Make room, or give it a larger disk.")
-		}
-	}
+	list = slices.Concat(list, s.diskProblems(), s.horizonProblems(), s.retentionProblems())
 
 	if why := s.Attestation.Unsigned; why != "" {
 		add(today, s.Node+" cannot sign for region "+s.Region,

@@ -3,6 +3,7 @@ package retention
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strconv"
 	"strings"
 )
@@ -25,8 +26,8 @@ const (
 const NoArchive = "none"
 
 // ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.
-var ErrNeedsArchive = errors.New("a voter with --keep needs --archive: " +
-	"name the folder of `bizra backup`, or delete old entries for good with --archive none")
+var ErrNeedsArchive = errors.New("--keep needs --archive: " +
+	"name the folder of `bizra ledger backup`, or delete old entries for good with --archive none")
 
 // ParseKeep reads "all" or a number of days, such as "90d". An empty text gives [Default].
 func ParseKeep(text string) (Keep, error) {
@@ -59,3 +60,19 @@ func (k Keep) String() string {
 
 // Prunes reports whether a node in that role deletes old entries.
 func (k Keep) Prunes(votes bool) bool { return k > 0 || (k == Default && !votes) }
+
+// CheckArchive returns [ErrNeedsArchive] if a voter cannot prune with that archive.
+func (k Keep) CheckArchive(archive string) error {
+	if k > 0 && archive == "" {
+		return ErrNeedsArchive
+	}
+	return nil
+}
+
+// ArchivePath returns the value of the option --archive with an absolute path.
+func ArchivePath(option string) (string, error) {
+	if option == "" || option == NoArchive {
+		return option, nil
+	}
+	return filepath.Abs(option)
+}

@@ -260,7 +260,15 @@ func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
 		l.Root = hex.EncodeToString(all.Root[:])
 		l.LogTime = outcome.Time(v.LogTimeMillis())
 		addLogTimeAhead(l, v, rp.Wall())
-		return nil
+
+		horizon := v.HorizonStatus()
+		l.Horizon = horizon.Entry
+		l.HorizonWaitsUntil = outcome.Time(horizon.WaitsUntilMillis)
+		if horizon.FloorMillis > rp.Wall().UnixMilli() {
+			l.RefusesUntil = outcome.Time(horizon.FloorMillis)
+		}
+		l.First, err = v.Ledger().First()
+		return err
 	})
 }
 

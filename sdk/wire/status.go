@@ -186,6 +186,9 @@ type LedgerStatus struct {
 
 	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
 	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
+	// After clocks were far ahead, the horizon may stand still, or correct proofs may be refused, until these times.
+	HorizonWaitsUntil outcome.Time `json:"horizon_waits_until,omitempty"`
+	RefusesUntil      outcome.Time `json:"refuses_until,omitempty"`
 
 	// AheadMillis is how far log time is ahead of the region's clock now, because that clock was once ahead.
 	AheadMillis int64        `json:"ahead_ms,omitempty"`

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
@@ -57,6 +58,10 @@ type Status struct {
 	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
 	NoApproval string        `json:"approvals_off,omitempty"`
 	Calls      []client.Call `json:"calls"` // the newest
+
+	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
+	Disk  *client.DiskStatus `json:"disk,omitempty"`
+	Keeps string             `json:"keeps,omitempty"` // empty if nothing is deleted
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
 }
@@ -147,6 +152,14 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 		s.Federation = n.Federation
 		s.Entries = n.Ledger.Size
 		s.WordsOnly = n.WordsOnly
+	}
+
+	if err != nil || s.Joined {
+		return
+	}
+	s.Disk = n.Disk
+	if n.Retention.KeepDays > 0 {
+		s.Keeps = page.RetentionText(n)
 	}
 }
 

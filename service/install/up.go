@@ -2,6 +2,7 @@ package install
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,10 +17,12 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/join"
 	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
@@ -39,6 +42,9 @@ type UpOptions struct {
 	WrapMCP  bool // wrap the MCP servers of clients that have no hook, without asking
 	Memory   bool // add the memory server to the agent CLIs, without asking
 
+	// Keep and Archive are the options of a node with these names. "" leaves each as it is.
+	Keep, Archive string
+
 	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team,
 	// or one of a region with open registration. "" leaves the records where they go.
 	Team   string
@@ -55,6 +61,9 @@ type UpResult struct {
 	Approver bool     `json:"approver"` // there is a key that can approve calls
 	Advice   []string `json:"advice"`
 	Memory   bool     `json:"memory,omitempty"` // this run has given the agent CLIs the memory tools
+
+	Keep    string `json:"keep,omitempty"`
+	Archive string `json:"archive,omitempty"`
 
 	MCP  []*agentcli.MCPClient `json:"mcp,omitempty"`
 	Team *Membership           `json:"team,omitempty"`
@@ -79,6 +88,9 @@ type upRun struct {
 // Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
 func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o, hadRegion: cfg.Dir.HasRegion()}
+	if err := run.checkRetention(); err != nil {
+		return nil, err
+	}
 	if run.clis, err = cfg.findGoverned(ctx); err != nil {
 		return nil, err
 	}
@@ -318,6 +330,37 @@ func (u *upRun) configureHooks() error {
 	return change()
 }
 
+// checkRetention checks --keep and --archive before anything changes. Whoever shortens the record must say each time
+// where the rest is.
+func (u *upRun) checkRetention() error {
+	keep, err := retention.ParseKeep(u.Keep)
+	if err != nil {
+		return usage.Errorf("--keep %q: %w", u.Keep, err)
+	}
+	if u.Archive, err = retention.ArchivePath(u.Archive); err != nil {
+		return err
+	}
+	return usage.Mark(keep.CheckArchive(u.Archive))
+}
+
+// setRetention saves --keep and --archive. They need the approver's signature, or an agent could delete its record.
+func (u *upRun) setRetention() (changed bool, err error) {
+	was := u.governor.Config
+	keep := cmp.Or(u.Keep, was.Keep)
+	archive := cmp.Or(u.Archive, was.Archive)
+	if keep == was.Keep && archive == was.Archive {
+		return false, nil
+	}
+
+	change := func() error {
+		return u.governor.Configure(func(c *settings.Config) {
+			c.Keep = keep
+			c.Archive = archive
+		})
+	}
+	return true, u.changeSigned(u.governor, change, settings.SettingKeep, settings.SettingArchive)
+}
+
 // bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
 // Without an approver, nobody has the operator's key.
 func (h Config) bootstrapRegion() error {
@@ -400,6 +443,10 @@ func (u *upRun) startService(ctx context.Context) error {
 		return err
 	}
 
+	newRetention, err := u.setRetention()
+	if err != nil {
+		return err
+	}
 	changed, err := u.manager.Install(ctx)
 	if err != nil {
 		return err
@@ -412,7 +459,7 @@ func (u *upRun) startService(ctx context.Context) error {
 	case u.newVoters != nil:
 		return u.addAddress(ctx)
 	default:
-		return u.start(ctx, u.changed)
+		return u.start(ctx, u.changed || newRetention)
 	}
 }
 
@@ -427,6 +474,8 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		Protected: u.governor.Protected(),
 		Changed:   u.changed,
 		Memory:    u.Memory,
+		Keep:      u.governor.Config.Keep,
+		Archive:   u.governor.Config.Archive,
 	}
 
 	for _, c := range u.clis {

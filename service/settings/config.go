@@ -45,6 +45,9 @@ type Config struct {
 	Record  string   `json:"record"`  // what the region gets of inputs and results: [RecordDigest] or [RecordFull]
 	OnPass  string   `json:"on_pass"` // answer for a harmless call: [PassDefer] or [PassAllow]
 
+	Keep    string `json:"keep,omitempty"`    // how long records are kept, such as "90d"; "": for ever
+	Archive string `json:"archive,omitempty"` // folder of the backup that must have them first, or "none"
+
 	Alone bool `json:"alone,omitempty"` // the home has no user; see [OpenAlone]
 }
 

@@ -41,6 +41,8 @@ const (
 	SettingOnPass   = "on_pass"
 	SettingRecord   = "record"
 	SettingPerson   = "person"
+	SettingKeep     = "keep"
+	SettingArchive  = "archive"
 )
 
 const signedDomain = "bizra-hook-settings-v1:"
@@ -98,7 +100,7 @@ func parseSigned(data []byte) *signedSettings {
 	return &signed
 }
 
-// strictest returns a configuration with the signed nodes and names, and with the strictest value of each choice.
+// strictest returns a configuration with the signed nodes, names and retention, and the strictest of each choice.
 func (s *signedSettings) strictest(config Config) Config {
 	config.Mode = Enforce
 	config.OnPass = PassDefer
@@ -106,6 +108,8 @@ func (s *signedSettings) strictest(config Config) Config {
 	config.Nodes = strings.Split(s.Settings[SettingNodes], "\n")
 	config.Name = s.Settings[SettingName]
 	config.Person = s.Settings[SettingPerson]
+	config.Keep = s.Settings[SettingKeep]
+	config.Archive = s.Settings[SettingArchive]
 	return config
 }
 
@@ -252,7 +256,8 @@ func (s *Settings) applySignature() {
 // beforeFirstSignature returns what counts as signed if there is an approver key that has signed nothing.
 func (s *Settings) beforeFirstSignature() *signedSettings {
 	signed := &signedSettings{Settings: maps.Clone(s.found), Rules: DefaultPolicy()}
-	for _, name := range append(withdrawable(), SettingTeam, SettingOwnRules, SettingModels) {
+	unset := append(withdrawable(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
+	for _, name := range unset {
 		signed.Settings[name] = ""
 	}
 	if !homefile.Missing(s.Path(dirRegion)) {
@@ -281,6 +286,8 @@ func (s *Settings) valuesInFiles() values {
 		SettingNodes:    strings.Join(s.Config.Nodes, "\n"),
 		SettingName:     s.Config.Name,
 		SettingPerson:   s.Config.Person,
+		SettingKeep:     s.Config.Keep,
+		SettingArchive:  s.Config.Archive,
 		SettingReceiver: s.describe(FileReceiver, ReceiverSetting),
 		SettingTeam:     s.team.setting,
 		SettingOwnRules: s.ownRules.text,

@@ -27,7 +27,13 @@ backup:
   enabled: true
   schedule: "*/10 * * * *"
   folder: ledger # on that volume; choose a new one if a recovery has lost entries that the backup has
-  storage: {size: 50Gi, className: ""}
+  storage: {size: 50Gi, className: "", accessMode: ReadWriteOnce}
+
+# How long voters keep entries, such as 90d (docs/guides/retention.md). Members keep the constitution's history_days.
+keep: all
+# With `backup`, voters delete only what that volume has. They all mount it, so its accessMode must be ReadWriteMany.
+# With `none`, they delete for good.
+archive: backup
 
 # Name of a voter's pod, such as acme-0. THIS STOPS ALL VOTERS, and gives that pod's volume to the pod RELEASE-maintenance.
 maintenance: ""

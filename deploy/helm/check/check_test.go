@@ -158,10 +158,23 @@ func TestRefusedValues(t *testing.T) {
 		"settings: {oidc-issuer: x}":               "oidc-cookie-secret",
 		"{tlsSecret: tls, encryptedNetwork: true}": "turns TLS off",
 		"members: {max: 101}":                      "100 pods",
+		"keep: 90d":                                "ReadWriteMany",
+		"archive: /mnt":                            "backup or none",
 	} {
 		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("with the values %q, rendering ends with %v; want %q", values, err, want)
 		}
+	}
+}
+
+func TestVotersReadTheArchive(t *testing.T) {
+	objects := render(t, "{keep: 90d, backup: {storage: {accessMode: ReadWriteMany}}}")
+	voter := object[*appsv1.StatefulSet](t, objects, "StatefulSet acme").Spec.Template.Spec.Containers[0]
+
+	mount := corev1.VolumeMount{Name: "archive", MountPath: "/var/lib/archive", ReadOnly: true}
+	const options = "--keep=90d --archive=/var/lib/archive/ledger"
+	if !slices.Contains(voter.VolumeMounts, mount) || !strings.Contains(strings.Join(voter.Args, " "), options) {
+		t.Errorf("a voter has %v and %v, want %s and %v", voter.Args, voter.VolumeMounts, options, mount)
 	}
 }
 

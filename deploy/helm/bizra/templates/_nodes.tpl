@@ -1,6 +1,14 @@
 {{- /* The StatefulSet of voters or members. It takes the root with name and part added. */}}
 {{- define "bizra.nodes" -}}
 {{- $votes := eq .part "voter" }}
+{{- $prunes := and $votes (ne (toString .Values.keep) "all") }}
+{{- $archives := and $prunes (ne .Values.archive "none") }}
+{{- if not (has .Values.archive (list "backup" "none")) }}
+{{- fail "archive must be backup or none" }}
+{{- end }}
+{{- if and $archives (not (and .Values.backup.enabled (eq .Values.backup.storage.accessMode "ReadWriteMany"))) }}
+{{- fail "with keep, all voters must read the backup: enable it with backup.storage.accessMode=ReadWriteMany, or delete for good with archive=none (see docs/guides/retention.md)" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -76,6 +84,10 @@ spec:
             - node
             - --config=/etc/bizra/node.yaml
             - --data-dir=/var/lib/bizra
+            {{- if $prunes }}
+            - --keep={{ .Values.keep }}
+            - --archive={{ if $archives }}/var/lib/archive/{{ .Values.backup.folder }}{{ else }}none{{ end }}
+            {{- end }}
             {{- include "bizra.announce" . | nindent 12 }}
           env:
             - name: POD_NAME
@@ -108,6 +120,9 @@ spec:
           volumeMounts:
             - {name: home, mountPath: /var/lib/bizra}
             - {name: config, mountPath: /etc/bizra/node.yaml, subPath: node.yaml}
+            {{- if $archives }}
+            - {name: archive, mountPath: /var/lib/archive, readOnly: true}
+            {{- end }}
             {{- if include "bizra.tls" . }}
             - {name: tls, mountPath: /etc/bizra/tls, readOnly: true}
             {{- end }}
@@ -117,6 +132,9 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ .Release.Name }}}
+        {{- if $archives }}
+        - {name: archive, persistentVolumeClaim: {claimName: {{ .Release.Name }}-backup, readOnly: true}}
+        {{- end }}
         {{- if $votes }}
         - name: account # the node itself does not get it
           projected:

@@ -47,7 +47,7 @@ metadata:
   labels: {{- include "bizra.task" . | nindent 4 }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
-  accessModes: [ReadWriteOnce]
+  accessModes: [{{ .Values.backup.storage.accessMode }}]
   {{- with .Values.backup.storage.className }}
   storageClassName: {{ . }}
   {{- end }}

@@ -1,0 +1,50 @@
+package fsm
+
+// DayStarts returns the first entry of each day of log time that has a proof, the newest day first. It ends after
+// countMax days, or at the first entry that this replica has.
+func (v *View) DayStarts(countMax int) (starts []int64, err error) {
+	first, err := v.Ledger().First()
+	if err != nil {
+		return nil, err
+	}
+	end, err := v.Ledger().Size()
+	if err != nil {
+		return nil, err
+	}
+
+	for end > first && len(starts) < countMax {
+		end--
+		last, err := readRow(v.snap, end)
+		if err != nil {
+			return nil, err
+		}
+		if !last.proof {
+			continue
+		}
+
+		midnight := last.timeMillis / dayMillis * dayMillis
+		if end, err = v.firstRowSince(midnight, first, end); err != nil {
+			return nil, err
+		}
+		starts = append(starts, end)
+	}
+	return starts, nil
+}
+
+// firstRowSince returns the first index from low on whose log time is at least millis, or high if none before it is.
+func (v *View) firstRowSince(millis, low, high int64) (int64, error) {
+	for low < high {
+		middle := low + (high-low)/2
+		found, err := readRow(v.snap, middle)
+		if err != nil {
+			return 0, err
+		}
+
+		if found.timeMillis < millis {
+			low = middle + 1
+		} else {
+			high = middle
+		}
+	}
+	return low, nil
+}

@@ -1,0 +1,220 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+const (
+	pruneFirstDelay = 5 * time.Second
+	pruneInterval   = time.Minute
+	measureInterval = 5 * time.Minute
+)
+
+// openRetention makes the parts that the status reads.
+func (n *Node) openRetention() error {
+	if err := n.cfg.Keep.CheckArchive(n.cfg.Archive); err != nil && n.home.Votes() {
+		return err
+	}
+
+	n.pruner = &retention.Pruner{Keep: n.cfg.Keep, Archive: n.cfg.Archive, Log: n.log}
+	if n.cfg.HTTP == HTTPInMemory || n.cfg.HTTP == HTTPDisabled {
+		return nil // one of many nodes in a process, which share their metrics and have no real disk
+	}
+
+	n.meter = retention.OpenMeter(n.home.Dir)
+	set := instrument.New(n.registry, "bizra", nil)
+	n.pruner.RegisterMetrics(set)
+	set.GaugeFunc("disk_used_bytes", "Bytes that the node's home takes.", func() float64 {
+		return float64(n.meter.Used())
+	})
+	return nil
+}
+
+// startRetention starts to write snapshots, to prune and to measure the home.
+func (n *Node) startRetention() error {
+	n.pruneTask.Start(pruneFirstDelay, func() time.Duration {
+		n.Prune(n.ctx)
+		return pruneInterval
+	})
+	if n.meter != nil {
+		n.measureTask.Start(0, n.measureHome)
+	}
+
+	n.closers.Add(func() error {
+		n.pruneTask.Stop()
+		n.measureTask.Stop()
+		return nil
+	})
+	return nil
+}
+
+// Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
+// allows. It returns the new status.
+func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
+	votes := n.runsRaft()
+	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
+	return n.pruner.Progress().RetentionStatus
+}
+
+// measureHome returns the delay until the next call.
+func (n *Node) measureHome() time.Duration {
+	ready := n.NotReady() == ""
+	if err := n.meter.Measure(n.cfg.Env.Wall(), ready); err != nil {
+		n.log.Warn("cannot save the size of the home", "error", err)
+	}
+	if !ready {
+		return min(measureInterval, max(time.Second, time.Since(n.started)))
+	}
+	return measureInterval
+}
+
+// addRetention adds to a status what the node keeps, and how its disk grows.
+func (n *Node) addRetention(s *wire.Status) {
+	progress := n.pruner.Progress()
+	s.Retention = progress.RetentionStatus
+	if n.meter == nil {
+		return
+	}
+
+	if s.Disk == nil { // only a voter watches its free space
+		free, err := n.freeSpace()
+		if err != nil {
+			return
+		}
+		s.Disk = &wire.DiskStatus{FreeBytes: free.Bytes, FreeFiles: free.Files, MinBytes: -1}
+	}
+	n.meter.Forecast(s.Disk, n.cfg.Env.Wall(), progress.GrowingDays)
+}
+
+// prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
+func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
+	folder := home.FolderFollow
+	if votes {
+		folder = home.FolderState
+	} else if n.cfg.Memo.OpenMemberState != nil {
+		return nil
+	}
+
+	ledgers := []retention.Ledger{{
+		Region:    n.home.Identity.Region,
+		State:     n.state,
+		Snapshots: snapshot.NewFolder(snapshot.DirOf(n.home.Path(folder))),
+		Holds: []retention.Hold{
+			{Name: wire.WaitsForExport, Reached: n.exported},
+			{Name: wire.WaitsForParent, Reached: n.anchored},
+			{Name: wire.WaitsForArchive, Reached: n.archived}, // last, because it reads every entry
+		},
+		Trim: n.trim,
+	}}
+
+	for _, region := range n.access.ForeignRegions() {
+		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
+			snapshots := snapshot.NewFolder(snapshot.DirOf(n.mirrorFolder(region)))
+			ledgers = append(ledgers, retention.Ledger{Region: region, State: mirror, Snapshots: snapshots})
+		}
+	}
+	return ledgers
+}
+
+// Prune is [fsm.Machine.Prune] of the current machine.
+func (s *state) Prune(ctx context.Context, first int64) error {
+	machine, release, err := s.Acquire()
+	if err != nil {
+		return err
+	}
+	release() // a machine that is closed ends the pruning, so its replacement need not wait
+
+	if stored, ok := machine.(retention.State); ok {
+		return stored.Prune(ctx, first)
+	}
+	return nil
+}
+
+// archived implements [retention.Hold] for the backup.
+func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
+	var texts backup.Texts
+	if voter := n.region.Load(); voter != nil {
+		// A member may have become a voter since its options were checked.
+		if n.cfg.Archive == "" {
+			return from, retention.ErrNeedsArchive
+		}
+		texts = voter.TextsFrom
+	}
+
+	folder := n.cfg.archiveFolder()
+	if folder == "" {
+		return to, nil
+	}
+
+	reached := from
+	err := n.Read(func(v *fsm.View) (err error) {
+		reached, err = backup.Dir(folder).Covers(ctx, v, texts, from, to)
+		return err
+	})
+	return reached, err
+}
+
+// exported implements [retention.Hold] for the receiver of logs.
+func (n *Node) exported(ctx context.Context, from, to int64) (int64, error) {
+	index := n.activity.Load()
+	switch {
+	case n.cfg.Logs.URL == "" && n.cfg.API.Activity == nil: // whoever passes in an index may export it
+		return to, nil
+	case index == nil:
+		return from, errors.New("calls cannot be exported without their index")
+	}
+
+	needed, err := index.NeededFrom(ctx)
+	if err != nil {
+		return from, err
+	}
+	if needed < to {
+		return needed, fmt.Errorf("the receiver of logs lacks the calls from entry %d on", needed)
+	}
+	return to, nil
+}
+
+// anchored implements [retention.Hold] for the parent.
+func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
+	if n.relay.ParentStatus() == nil {
+		return to, nil
+	}
+	status, err := n.relay.Status(ctx)
+	if err != nil {
+		return from, fmt.Errorf("the last anchor is not known: %w", err)
+	}
+	if status.Parent == nil {
+		return to, nil
+	}
+
+	size := status.Parent.RootSize
+	if last := status.Parent.Anchor; last != nil {
+		size = max(size, last.Size)
+	}
+	if size < to {
+		return size, fmt.Errorf("the parent has anchored only %d entries", size)
+	}
+	return to, nil
+}
+
+// trim deletes the calls and texts of pruned entries.
+func (n *Node) trim(ctx context.Context, first int64) (err error) {
+	if index := n.activity.Load(); index != nil {
+		err = index.PruneBefore(ctx, first)
+	}
+	if voter := n.region.Load(); voter != nil {
+		err = errors.Join(err, voter.PruneTexts(ctx, first))
+	}
+	return err
+}

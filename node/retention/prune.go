@@ -1,0 +1,238 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	// stepEntries are checked and deleted at a time, so that space is freed while a long ledger is still being checked.
+	stepEntries = 256 * ledger.TileWidth
+	// stepTimeMax is when a step counts as hung, as on a dead network mount.
+	stepTimeMax = time.Hour
+	// snapshotDaysMax is the age of the newest snapshot that is no fault: today's may wait for its certificate.
+	snapshotDaysMax = 1
+	lateDaysMax     = 365 // counting stops here
+)
+
+// State is a replica that can be pruned. Its methods return [fsm.ErrNoState] while it is closed.
+type State interface {
+	fsm.ViewOpener
+	Prune(ctx context.Context, first int64) error
+}
+
+// Ledger is a node's own ledger, or one of its mirrors.
+type Ledger struct {
+	Region    string
+	State     State
+	Snapshots *snapshot.Folder
+	Holds     []Hold
+	// Trim deletes what the node keeps beside the entries before first. It must be idempotent, and may be nil.
+	Trim func(ctx context.Context, first int64) error
+}
+
+// Hold is something that must have entries before they are deleted.
+type Hold struct {
+	Name string // a value of [wire.RetentionStatus.WaitsFor]
+	// Reached returns the end of the entries that it has, of those in [from, to). Before to, the error says why.
+	Reached func(ctx context.Context, from, to int64) (int64, error)
+}
+
+// Progress is the result of a round. Of several ledgers that wait, it describes the one that is latest.
+type Progress struct {
+	wire.RetentionStatus
+	// GrowingDays is the number of days until the node deletes as much as it adds; 0 if it does, or never will.
+	GrowingDays int
+}
+
+// Pruner prunes the ledgers of one node. Set its fields before the first call. It is safe for concurrent use.
+type Pruner struct {
+	Keep    Keep
+	Archive string // only for the status; a [Hold] checks it
+	Log     *slog.Logger
+
+	round sync.Mutex // held by Run
+
+	mu        sync.Mutex
+	last      Progress
+	stepBegan time.Time // zero between rounds
+}
+
+// Run writes the snapshots that are due, and deletes what may be deleted. The node's own ledger comes first. A ledger
+// that waits does not hold up the others.
+func (p *Pruner) Run(ctx context.Context, votes bool, ledgers []Ledger) {
+	p.round.Lock()
+	defer p.round.Unlock()
+	defer p.noteStep(time.Time{})
+
+	var all Progress
+	for i := range ledgers {
+		p.noteStep(time.Now())
+		one := p.tend(ctx, votes, &ledgers[i])
+
+		isLatest := one.WaitsFor != "" && (all.WaitsFor == "" || one.LateDays > all.LateDays)
+		if i == 0 {
+			all = one
+		} else if isLatest {
+			all.wait(one.WaitsFor, one.LateDays, fmt.Errorf("%s (mirror of region %s)", one.Reason, ledgers[i].Region))
+		}
+	}
+
+	if ctx.Err() == nil {
+		p.publish(all)
+	}
+}
+
+// wait records a cause, unless it is only that the replica is being replaced.
+func (p *Progress) wait(name string, lateDays int, why error) {
+	if errors.Is(why, fsm.ErrNoState) {
+		return
+	}
+	p.WaitsFor = name
+	p.Reason = why.Error()
+	p.LateDays = max(0, lateDays)
+	p.GrowingDays = 0
+}
+
+// tend does one round for one ledger.
+func (p *Pruner) tend(ctx context.Context, votes bool, own *Ledger) (progress Progress) {
+	// A node that keeps everything writes snapshots too, because others start from them.
+	snapshots, snapshotErr := own.Snapshots.Update(ctx, own.State)
+	if snapshotErr != nil && !errors.Is(snapshotErr, fsm.ErrNoState) && ctx.Err() == nil {
+		p.Log.Warn("cannot write a snapshot", "region", own.Region, "error", snapshotErr)
+	}
+	if !p.Keep.Prunes(votes) {
+		return progress
+	}
+
+	days, err := fsm.Query(own.State, func(v *fsm.View) (*calendar, error) { return readCalendar(v, p.Keep) })
+	if err != nil {
+		progress.KeepDays = int(p.Keep)
+		progress.wait(wire.WaitsForStore, 0, err)
+		return progress
+	}
+
+	progress = days.progress(snapshots, snapshotErr)
+	target := int64(0)
+	if len(snapshots) > 0 {
+		target = min(days.wanted(), snapshots[0].Horizon)
+	}
+
+	first, waitsFor, why := p.advance(ctx, own, days.first, wholeTiles(target))
+	if first > days.first {
+		p.Log.Info("pruned old entries", "region", own.Region, "entries", first-days.first, "first", first)
+	}
+	if why != nil {
+		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
+	}
+	return progress
+}
+
+// advance moves the first entry towards a target, and returns where it is. If it stops early, it says why.
+func (p *Pruner) advance(ctx context.Context, own *Ledger, first, target int64) (_ int64, waitsFor string, why error) {
+	for {
+		p.noteStep(time.Now())
+		next := max(first, min(target, first+stepEntries))
+		for _, hold := range own.Holds {
+			if next == first {
+				break
+			}
+			if reached, err := hold.Reached(ctx, first, next); err != nil {
+				next = max(first, min(next, wholeTiles(reached)))
+				waitsFor = hold.Name
+				why = err
+			}
+		}
+
+		// This also runs if the first entry stays, to finish what a crash has interrupted.
+		if err := own.cut(ctx, next); err != nil {
+			return first, wire.WaitsForStore, err
+		}
+
+		first = next
+		if why != nil || first >= target {
+			return first, waitsFor, why
+		}
+	}
+}
+
+// cut deletes the entries before an index, and then what belongs to those that are really gone.
+func (l *Ledger) cut(ctx context.Context, before int64) error {
+	if before == 0 {
+		return nil
+	}
+	if err := l.State.Prune(ctx, before); err != nil || l.Trim == nil {
+		return err
+	}
+
+	first, err := fsm.Query(l.State, func(v *fsm.View) (int64, error) { return v.Ledger().First() })
+	if err != nil {
+		return err
+	}
+	return l.Trim(ctx, min(first, before))
+}
+
+func wholeTiles(index int64) int64 { return index - index%ledger.TileWidth }
+
+func (p *Pruner) noteStep(began time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stepBegan = began
+}
+
+// publish stores the result of a round, and logs a change of what pruning waits for.
+func (p *Pruner) publish(now Progress) {
+	p.mu.Lock()
+	was := p.last
+	p.last = now
+	p.mu.Unlock()
+
+	switch {
+	case now.WaitsFor == was.WaitsFor && now.LateDays == was.LateDays:
+	case now.WaitsFor == "":
+		p.Log.Info("pruning continues")
+	default:
+		p.Log.Warn("pruning waits", "for", now.WaitsFor, "reason", now.Reason, "late_days", now.LateDays)
+	}
+}
+
+// Progress returns the result of the last round. It does not wait for one that is running.
+func (p *Pruner) Progress() Progress {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	progress := p.last
+	progress.Archive = p.Archive
+	progress.KeepDays = max(progress.KeepDays, int(p.Keep))
+	if took := time.Since(p.stepBegan); !p.stepBegan.IsZero() && took > stepTimeMax {
+		hangs := fmt.Errorf("the disk or the archive has not answered for %s", format.Duration(took))
+		progress.wait(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)
+	}
+	return progress
+}
+
+// RegisterMetrics exports how late pruning is.
+func (p *Pruner) RegisterMetrics(set *instrument.Set) {
+	causes := []string{
+		wire.WaitsForHorizon, wire.WaitsForSnapshot, wire.WaitsForArchive, wire.WaitsForExport, wire.WaitsForParent,
+		wire.WaitsForStore,
+	}
+	set.GaugeFuncs("retention_late_days", "Days with proofs that the node should have pruned, by what it waits for.",
+		"waits_for", causes, func(i int) float64 {
+			if progress := p.Progress(); progress.WaitsFor == causes[i] {
+				return float64(progress.LateDays)
+			}
+			return 0
+		})
+}
