@@ -123,7 +123,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 			if err := n.stateSync(name, n.home.Path(folder), true).Abandon(); err != nil {
 				n.log.Warn("cannot remove the state sync of a ledger that has ended", "region", name, "error", err)
 			}
-			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
+			if err := n.removeLedger(folder); err != nil {
 				n.log.Warn("cannot remove the mirror of a ledger that has ended", "region", name, "error", err)
 			}
 		}

@@ -303,7 +303,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		n.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
-	if err := n.cfg.Env.RemoveStore(n.home.Path(home.FolderFollow)); err != nil {
+	if err := n.removeLedger(home.FolderFollow); err != nil {
 		return err
 	}
 	if err := n.memberSync().Abandon(); err != nil {

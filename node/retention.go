@@ -127,6 +127,12 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 	return ledgers
 }
 
+// removeLedger removes the store in a folder of the home, with its snapshots.
+func (n *Node) removeLedger(folder string) error {
+	dir := n.home.Path(folder)
+	return errors.Join(n.cfg.Env.RemoveStore(dir), n.cfg.Env.RemoveStore(snapshot.DirOf(dir)))
+}
+
 // Prune is [fsm.Machine.Prune] of the current machine.
 func (s *state) Prune(ctx context.Context, first int64) error {
 	machine, release, err := s.Acquire()
@@ -145,7 +151,10 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 	var texts backup.Texts
 	if voter := n.region.Load(); voter != nil {
-		// A member may have become a voter since its options were checked.
+		// A member may have become a voter since this round began, or since its options were checked.
+		if !n.cfg.Keep.Prunes(true) {
+			return from, fsm.ErrNoState
+		}
 		if n.cfg.Archive == "" {
 			return from, retention.ErrNeedsArchive
 		}

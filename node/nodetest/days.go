@@ -58,7 +58,7 @@ func (n *Node) openSessions(ctx context.Context, count int) error {
 	agent := n.Agent()
 	proofs := make([][]byte, count)
 	for i := range proofs {
-		data := map[string]any{"session": fmt.Sprint(agent.AgentID, "-", i)}
+		data := map[string]any{"region": "a", "session": fmt.Sprint(agent.AgentID, "-", i)}
 		proofs[i] = agent.Sign(action.SessionOpen, data, "").Canonical()
 	}
 

@@ -1,0 +1,77 @@
+package retention
+
+import (
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+func newYear() time.Time { return time.Date(2027, time.January, 1, 12, 0, 0, 0, time.UTC) }
+
+func TestGrowthSurvivesARestart(t *testing.T) {
+	const size = 1 << 20
+	dir := t.TempDir()
+	data := make([]byte, size)
+	_, _ = rand.Read(data)
+
+	err := errors.Join(
+		OpenMeter(dir).Measure(newYear().Add(-day), false),
+		OpenMeter(dir).Measure(newYear(), true),
+		os.WriteFile(filepath.Join(dir, "segment"), data, 0o600),
+		os.Link(filepath.Join(dir, "segment"), filepath.Join(dir, "link")),
+		os.Mkdir(filepath.Join(dir, home.FolderRaft), 0o700),
+		os.WriteFile(filepath.Join(dir, home.FolderRaft, "log"), data, 0o600),
+	)
+	meter := OpenMeter(dir)
+	if err := errors.Join(err, meter.Measure(newYear().Add(day/4), true)); err != nil {
+		t.Fatal(err)
+	}
+
+	if meter.Used()/size != 2 || *meter.growth/size != 4 {
+		t.Errorf("after a linked MiB and one of Raft in six hours: used %d, growth %d; want 2 and 4 MiB",
+			meter.Used(), *meter.growth)
+	}
+}
+
+func TestGrowthIsThatOfAWeek(t *testing.T) {
+	meter := OpenMeter(t.TempDir())
+	var growth *int64
+	for half := range int64(40) {
+		// It grows for ten days, and is then cut once a day.
+		growth, _ = meter.record(sample{newYear().Add(time.Duration(half) * day / 2), 1000 * min(half, 20+half%2)})
+	}
+	if *growth != 0 || len(meter.samples) != 15 {
+		t.Errorf("got the growth %d from %d samples, want 0 from 15", *growth, len(meter.samples))
+	}
+
+	if growth, _ = meter.record(sample{newYear(), 0}); growth != nil || len(meter.samples) != 1 {
+		t.Errorf("after the clock was set back, the samples are %v; want a new beginning", meter.samples)
+	}
+}
+
+func TestForecast(t *testing.T) {
+	for name, c := range map[string]struct {
+		growth      int64
+		growingDays int
+		steady      int64
+		fullOn      string
+	}{
+		"keeps all":       {1e6, 0, 0, "2027-01-11"},
+		"prunes in time":  {1e6, 9, 14e6, ""},
+		"prunes too late": {1e6, 11, 16e6, "2027-01-11"},
+		"shrinks":         {-1e6, 0, 0, ""},
+		"a byte a day":    {1, 0, 0, ""},
+	} {
+		disk := wire.DiskStatus{FreeBytes: 12e6, MinBytes: 2e6}
+		(&Meter{used: 5e6, growth: &c.growth}).Forecast(&disk, newYear(), c.growingDays)
+		if disk.SteadyBytes != c.steady || disk.FullOn != c.fullOn {
+			t.Errorf("%s: got %+v, want %d and %q", name, disk, c.steady, c.fullOn)
+		}
+	}
+}
