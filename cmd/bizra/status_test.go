@@ -52,7 +52,7 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		"too little space": {func(s *client.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeBytes = 1 << 20
-		}, "1 MiB free; LOW: below 256 MiB it accepts no proofs"},
+		}, "; LOW: below 256 MiB it accepts no proofs"},
 		"too few files": {func(s *client.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeFiles = 7

@@ -111,6 +111,14 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		}, "a-1 is not ready"},
 		{func(s *client.Status, _ *client.RegionStatus) { s.Disk.Low = true }, "The disk of a-1 is full"},
 		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Disk.FullOn = "2001-02-03" },
+			"The disk of a-1 will be full on 2001-02-03",
+		},
+		{
+			func(s *client.Status, _ *client.RegionStatus) { s.Ledger.RefusesUntil = 4102444800000 },
+			"Region a refuses correct proofs until 2100-01-01",
+		},
+		{
 			func(s *client.Status, _ *client.RegionStatus) { s.Disk.FreeBytes = s.Disk.MinBytes + 1 },
 			"The disk of a-1 is filling up",
 		},

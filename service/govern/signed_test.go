@@ -82,6 +82,8 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 		{settings.SettingNodes, editConfig(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:2"} })},
 		{settings.SettingName, editConfig(func(c *settings.Config) { c.Name = "eve" })},
 		{settings.SettingPerson, editConfig(func(c *settings.Config) { c.Person = "eve" })},
+		{settings.SettingKeep, editConfig(func(c *settings.Config) { c.Keep = "2d" })},
+		{settings.SettingArchive, editConfig(func(c *settings.Config) { c.Archive = "none" })},
 		{settings.SettingOnPass, editConfig(func(c *settings.Config) { c.OnPass = settings.PassAllow })},
 		{settings.SettingRecord, editConfig(func(c *settings.Config) { c.Record = settings.RecordFull })},
 		{settings.SettingReceiver, func(h *Governor) error { return plant(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},

@@ -1,0 +1,319 @@
+package retention_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const tile = 256
+
+// voter is a real node whose days pass quickly. Its history has two days.
+type voter struct {
+	*nodetest.Node
+	t *testing.T
+}
+
+func keeps(keep retention.Keep, archive string) func(*node.Config) {
+	return func(cfg *node.Config) {
+		cfg.Keep = keep
+		cfg.Archive = archive
+	}
+}
+
+func startVoter(t *testing.T, configure func(*node.Config)) voter {
+	t.Helper()
+	check.E2E(t)
+	t.Parallel()
+
+	n, err := nodetest.StartWith(t.Context(), nodetest.Options{DaysAgo: 20, Configure: configure}, fsmtest.ShortHistory)
+	v := voter{n, t}
+	v.must(err)
+	t.Cleanup(func() { v.must(n.Stop()) })
+	return v
+}
+
+func (v voter) must(err error) {
+	v.t.Helper()
+	if err != nil {
+		v.t.Fatal(err)
+	}
+}
+
+// pass lets a day pass for each number of entries.
+func (v voter) pass(entries ...int) {
+	v.t.Helper()
+	ctx, cancel := context.WithTimeout(v.t.Context(), check.Patience)
+	defer cancel()
+
+	for _, count := range entries {
+		_, err := v.PassDay(ctx, count)
+		v.must(err)
+	}
+}
+
+func (v voter) status() *wire.Status {
+	v.t.Helper()
+	status, err := v.Running().Status()
+	v.must(err)
+	return status
+}
+
+func (v voter) expect(after string, first int64, waitsFor string) {
+	v.t.Helper()
+	kept := v.Running().Prune(v.t.Context())
+	if got := v.status().Ledger.First; got != first || kept.WaitsFor != waitsFor {
+		v.t.Fatalf("%s: the first entry is %d, with %+v; want %d, waiting for %q", after, got, kept, first, waitsFor)
+	}
+	v.t.Logf("%s: %s", after, page.RetentionText(v.status()))
+}
+
+func (v voter) expectProblem(title string) {
+	v.t.Helper()
+	problems := page.Problems(v.status())
+	if !slices.ContainsFunc(problems, func(p page.Problem) bool { return strings.HasPrefix(p.Title, title) }) {
+		v.t.Errorf("the problems are %+v, want %q", problems, title)
+	}
+}
+
+func (v voter) backUp(dir string) {
+	v.t.Helper()
+	source, err := client.New(client.Config{URLs: []string{v.URL}})
+	v.must(err)
+	defer source.Close()
+
+	report, err := backup.Run(v.t.Context(), backup.Config{Source: source, Dir: backup.Dir(dir), All: true})
+	v.must(errors.Join(err, report.Err()))
+}
+
+// step records a step with a text beside it.
+func (v voter) step(text string) {
+	v.t.Helper()
+	beside := detached.Text{Text: text}
+	digest, err := beside.Digest()
+	v.must(err)
+
+	agent := v.Agent()
+	open := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": agent.AgentID}, "")
+	results, err := v.Running().Submit(v.t.Context(), [][]byte{open.Canonical()})
+	v.must(err)
+
+	data := fsmtest.Transition(agent.AgentID, "active", "input", digest.Fields())
+	step := agent.Sign(action.SessionTransition, data, results[0].Receipt.Public(0).Session.Head)
+	results, err = v.Running().Submit(v.t.Context(), [][]byte{detached.Join(step.Canonical(), []detached.Text{beside})})
+	if err != nil || !results[0].Receipt.HasEntry {
+		v.t.Fatalf("a step with a text: got %+v, %v; want an entry", results, err)
+	}
+}
+
+func (v voter) lateDays(waitsFor string) float64 {
+	families, err := v.Running().Metrics().(prometheus.Gatherer).Gather()
+	v.must(err)
+	for _, family := range families {
+		for _, metric := range family.GetMetric() {
+			if family.GetName() == "bizra_retention_late_days" && metric.GetLabel()[0].GetValue() == waitsFor {
+				return metric.GetGauge().GetValue()
+			}
+		}
+	}
+	return -1
+}
+
+func TestNothingUnarchivedIsDeleted(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "archive")
+	v := startVoter(t, keeps(2, archive))
+	v.pass(tile)
+	v.backUp(archive)
+	v.pass(tile, tile)
+	v.step("only the voter has this")
+	v.pass(tile, 1, 1, 1, 1)
+
+	v.expect("the backup has stopped", tile, wire.WaitsForArchive)
+	v.expectProblem("Pruning is 3 days late")
+	if got := v.lateDays(wire.WaitsForArchive); got != 3 {
+		t.Errorf("the metric says %v days late, want 3", got)
+	}
+
+	// The node must not see the backup before it is damaged.
+	away := archive + ".away"
+	v.must(os.Rename(archive, away))
+	v.backUp(away)
+	v.expect("the archive is unmounted", tile, wire.WaitsForArchive)
+
+	third := filepath.Join("tile", "entries", "002")
+	intact, err := os.ReadFile(filepath.Join(away, third))
+	v.must(err)
+	v.must(os.WriteFile(filepath.Join(away, third), intact[:len(intact)/2], 0o600))
+	v.must(os.Rename(filepath.Join(away, "texts"), archive+".texts"))
+	v.must(os.Rename(away, archive))
+	v.expect("a tile is damaged", 2*tile, wire.WaitsForArchive)
+
+	v.must(os.WriteFile(filepath.Join(archive, third), intact, 0o600))
+	v.expect("a text is missing", 3*tile, wire.WaitsForArchive)
+
+	v.backUp(archive)
+	v.expect("the archive is repaired", 4*tile, "")
+	if got := v.lateDays(wire.WaitsForArchive); got != 0 {
+		t.Errorf("after the repair, the metric says %v days late, want 0", got)
+	}
+}
+
+func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
+	const old = 24 * tile
+	v := startVoter(t, nil)
+	v.pass(old, 1, 1, 1, 1)
+	v.expect("without --keep", 0, "")
+	v.must(v.Down())
+
+	v.Configure = keeps(2, "")
+	check.ErrorIs(t, v.Up(t.Context()), retention.ErrNeedsArchive)
+
+	meter := retention.OpenMeter(filepath.Join(v.Home(), home.FolderState))
+	used := func() int64 {
+		v.must(meter.Measure(time.Now(), false))
+		return meter.Used()
+	}
+
+	v.Configure = keeps(2, retention.NoArchive)
+	before := used()
+	v.must(v.Up(t.Context()))
+	check.Eventually(t, check.Patience, "the node prunes by itself, and its store shrinks by a third", func() bool {
+		return v.status().Ledger.First == old && used() < before*2/3
+	})
+	t.Logf("from %d to %d bytes", before, used())
+}
+
+func TestAYearAheadExpiresOneDay(t *testing.T) {
+	const year = 365 * nodetest.Day
+	v := startVoter(t, keeps(4, retention.NoArchive))
+	v.pass(tile, tile, 1, 1, 1)
+	v.expect("four days and today", 0, "")
+
+	v.Clock.Leap(year)
+	v.pass(tile)
+	v.expect("a year ahead", tile, "")
+
+	// Log time now runs at half speed.
+	v.Clock.Leap(-year)
+	for range 8 {
+		v.Clock.Leap(nodetest.Day)
+		v.pass(1)
+	}
+	v.expect("the clock is right again", 2*tile, wire.WaitsForHorizon)
+	v.expectProblem("The horizon waits")
+}
+
+func TestPruningWaitsForTheParent(t *testing.T) {
+	parent := httptest.NewServer(http.NotFoundHandler())
+	t.Cleanup(parent.Close)
+	v := startVoter(t, func(cfg *node.Config) {
+		keeps(2, retention.NoArchive)(cfg)
+		cfg.Parent = anchor.Parent{URLs: []string{parent.URL}, Interval: anchor.IntervalDefault}
+	})
+
+	v.pass(tile, 1, 1, 1, 1)
+	v.expect("nothing is anchored", 0, wire.WaitsForParent)
+}
+
+func TestPruningWaitsForTheExport(t *testing.T) {
+	var works atomic.Bool
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !works.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	t.Cleanup(receiver.Close)
+	v := startVoter(t, func(cfg *node.Config) {
+		keeps(2, retention.NoArchive)(cfg)
+		cfg.Logs.URL = receiver.URL
+	})
+
+	v.pass(1)
+	v.step("the receiver lacks this")
+	v.pass(tile, 1, 1, 1, 1)
+	v.expect("the receiver fails", 0, wire.WaitsForExport)
+
+	works.Store(true)
+	check.Eventually(t, check.Patience, "pruning continues", func() bool {
+		return v.Running().Prune(t.Context()).WaitsFor == "" && v.status().Ledger.First == tile
+	})
+}
+
+func TestKeepCoversMirrors(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory)
+	clock := &nodetest.Clock{Env: node.OSEnv()}
+	must := voter{t: t}.must
+	start := func(region string, keep retention.Keep, join ...string) *node.Node {
+		cfg := node.Config{Home: fed.Home(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
+		cfg.Raft.SealInterval = 20 * time.Millisecond
+		keeps(keep, retention.NoArchive)(&cfg)
+		n, err := node.Start(t.Context(), cfg)
+		must(err)
+		t.Cleanup(func() { must(n.Close()) })
+		return n
+	}
+	origin := start("a", retention.All)
+	other := start("b", 2, origin.Addresses()...)
+	must(node.AwaitReady(t.Context(), origin, other))
+
+	agent := fed.Agent("alice", 0)
+	var first, certified int64
+	readMirror := func(v *fsm.View) (err error) {
+		if first, err = v.Ledger().First(); err == nil {
+			certified, err = v.CertifiedSize()
+		}
+		return err
+	}
+
+	for day, count := range []int{tile, 1, 1, 1, 1} {
+		clock.Leap(nodetest.Day)
+		agent.NowMillis = clock.Wall().UnixMilli()
+		proofs := make([][]byte, count)
+		for i := range proofs {
+			data := map[string]any{"region": "a", "session": fmt.Sprint("s-", day, "-", i)}
+			proofs[i] = agent.Sign(action.SessionOpen, data, "").Canonical()
+		}
+
+		check.Eventually(t, check.Patience, "the proofs are committed", func() bool {
+			_, err := origin.Submit(t.Context(), proofs)
+			return err == nil
+		})
+		check.Eventually(t, check.Patience, "the mirror has their certificate", func() bool {
+			return other.ReadMirror("a", readMirror) == nil && certified > int64(tile+day)
+		})
+		other.Prune(t.Context())
+	}
+
+	if err := other.ReadMirror("a", readMirror); err != nil || first != tile {
+		t.Errorf("after five days, the mirror begins at %d (%v), want %d", first, err, tile)
+	}
+}
