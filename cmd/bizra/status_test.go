@@ -53,6 +53,14 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 			s.Disk.Low = true
 			s.Disk.FreeBytes = 1 << 20
 		}, "; LOW: below 256 MiB it accepts no proofs"},
+		"the disk grows": {func(s *client.Status) {
+			s.Disk.GrowthBytes = new(int64(2e9))
+			s.Disk.FullOn = "2100-01-02"
+		}, "grows by 2.0 GB a day; full on 2100-01-02"},
+		"entries are pruned": {func(s *client.Status) {
+			s.Retention.KeepDays = 90
+			s.Ledger.First = 512
+		}, "90 days, from entry 512 on"},
 		"too few files": {func(s *client.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeFiles = 7

@@ -138,35 +138,35 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 	return nil
 }
 
-func writeUp(w io.Writer, r *install.UpResult) {
-	fmt.Fprintf(w, "service    running; %s\n", r.Restarts)
-	if len(r.Guarded) == 0 {
+func writeUp(w io.Writer, result *install.UpResult) {
+	fmt.Fprintf(w, "service    running; %s\n", result.Restarts)
+	if len(result.Guarded) == 0 {
 		fmt.Fprintf(w,
 			"guarded    no agent CLI, because none was found; run `bizra up` again when you have installed one\n")
 	} else {
-		fmt.Fprintf(w, "guarded    %s: every folder of this user\n", strings.Join(r.Guarded, ", "))
+		fmt.Fprintf(w, "guarded    %s: every folder of this user\n", strings.Join(result.Guarded, ", "))
 	}
 
-	for _, off := range r.Off {
+	for _, off := range result.Off {
 		fmt.Fprintf(w, "           but NOT %s\n", visible(off))
 	}
 
-	if r.Memory && len(r.Guarded) > 0 {
+	if result.Memory && len(result.Guarded) > 0 {
 		fmt.Fprintf(w, "memory     remember, recall and forget, from each CLI's next start on\n")
 	}
 
-	writeMCPClients(w, r.MCP)
-	if r.Mode == settings.Observe {
+	writeMCPClients(w, result.MCP)
+	if result.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
 	}
-	if r.Keep != "" {
-		fmt.Fprintf(w, "keeps      %s; archive: %s\n", visible(r.Keep), visible(cmp.Or(r.Archive, "none")))
+	if result.Keep != "" {
+		fmt.Fprintf(w, "keeps      %s; archive: %s\n", visible(result.Keep), visible(cmp.Or(result.Archive, "none")))
 	}
-	if !r.Approver {
+	if !result.Approver {
 		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")
 	}
-	if r.Team != nil {
-		writeMembership(w, r.Team)
+	if result.Team != nil {
+		writeMembership(w, result.Team)
 	}
 }
 
