@@ -135,6 +135,9 @@ func (m *Machine) keepSealed(seal *Seal) error {
 	if err != nil {
 		return err
 	}
+
+	// On an idle node this view stays open without end. It reads only the records of sessions that have not expired.
+	v.snap.AllowCuts()
 	return m.sealed.keep(v, seal)
 }
 

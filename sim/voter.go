@@ -52,8 +52,9 @@ func executeOnDisk(
 ) (cpu time.Duration, bytes int64, err error) {
 	for region, parts := range ledgers {
 		st, err := node.OSEnv().OpenStore(filepath.Join(dir, region), pebblestore.Options{
-			Series: fsm.Series(),
-			Logger: slog.New(slog.DiscardHandler),
+			Series:    fsm.Series(),
+			NoPacking: true, // a run is too short to pack more than a part
+			Logger:    slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			return 0, 0, err

@@ -229,6 +229,8 @@ func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte)
 	return err
 }
 
+func (*memorySnapshot) AllowCuts() {}
+
 func (s *memorySnapshot) Close() error {
 	if s.tree.Swap(nil) == nil {
 		return ErrClosed

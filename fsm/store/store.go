@@ -88,6 +88,9 @@ type Store interface {
 // Snapshot reads the state of a store at the moment when it was made. The caller must close it.
 type Snapshot interface {
 	Reader
+	// AllowCuts lets the store delete records that are cut while the snapshot is open. The snapshot may then find them
+	// pruned. It is for snapshots that stay open for long, which would keep a cut from freeing the disk.
+	AllowCuts()
 	Close() error
 }
 

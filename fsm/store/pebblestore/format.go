@@ -143,3 +143,27 @@ func lockDir(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	}
 	return nil, fmt.Errorf("%w, by another bizra process or by this one (%w)", ErrLocked, err)
 }
+
+// syncManifests makes the state durable with which Pebble will open. A killed process may have written a cut without
+// syncing it. A power failure must not undo that cut after its files were deleted.
+func syncManifests(fs vfs.FS, dir string) error {
+	names, err := fs.List(dir)
+	if err != nil {
+		return fmt.Errorf("listing: %w", err)
+	}
+
+	for _, name := range names {
+		if !strings.HasPrefix(name, "MANIFEST-") {
+			continue
+		}
+
+		f, err := fs.OpenReadWrite(fs.PathJoin(dir, name), vfs.WriteCategoryUnspecified)
+		if err == nil {
+			err = errors.Join(f.Sync(), f.Close())
+		}
+		if err != nil {
+			return fmt.Errorf("syncing %s: %w", name, err)
+		}
+	}
+	return nil
+}

@@ -59,9 +59,12 @@ func FuzzSeries(f *testing.F) {
 		}
 
 		read := newAllSeries(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
-		err := read.start([]uint64{count})
-		for n := uint64(0); n < count && err == nil; n++ {
-			_, err = read.each[0].read(source{&ahead{file: &read.each[0].values}, &ahead{file: read.each[0].index}}, nil, n)
+		list, err := read.decodeExtents(extents{{Span: store.Span{First: count / 2, End: count}, length: int64(len(values))}}.encode())
+		if err == nil {
+			_, err = read.start(list)
+		}
+		for n := count / 2; n < count && err == nil; n++ {
+			_, err = read.each[0].read(source{&ahead{file: &read.each[0].values}, &ahead{file: read.each[0].index}}, nil, int64(n))
 		}
 
 		if err != nil && !errors.Is(err, ErrDamaged) {

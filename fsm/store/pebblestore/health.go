@@ -75,3 +75,12 @@ func (h *health) Errorf(format string, args ...any) { h.log.Error(fmt.Sprintf(fo
 // Fatalf implements pebble.Logger. Pebble's own logger would end the process. This one freezes the disk, see
 // freezingFS, and returns. Pebble then returns the error to its caller, and the node can say why it stops.
 func (h *health) Fatalf(format string, args ...any) { h.fail(fmt.Errorf(format, args...)) }
+
+// await waits for the end of a flush, or for a failure of the store. After a failure, Pebble may repeat the flush
+// forever.
+func (h *health) await(flushed <-chan struct{}) {
+	select {
+	case <-flushed:
+	case <-h.failed:
+	}
+}

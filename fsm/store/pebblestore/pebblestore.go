@@ -6,19 +6,23 @@
 // syncs the files, so Pebble never counts records that the files lack. After a crash, the store has the first n
 // commits, for some n.
 //
+// After each flush, the store deletes the files whose records were cut and that no open snapshot can read. It also
+// packs full files with zstd. A crash or a full disk during this work loses nothing.
+//
 // The store keeps the promises of package store. Only one process at a time can use a directory. If Pebble reports an
 // error after which the content of the disk is uncertain, the store fails: it calls Options.OnFatal once, every later
 // call returns ErrFailed, and the disk stays as it is. The node then stops. No acknowledged proof is lost, because the
 // Raft log has them all.
 //
-// The store does not repair anything. Open finds files of a series that are missing or too short. A read finds changed
-// bits, because each record has a checksum. Both errors name the file. An older or forged file with valid checksums is
-// found only by fsm.Check, which compares the ledger's hashes.
+// The store does not repair anything. Open finds files of a series that are missing, and plain ones that are too short.
+// A read finds changed bits, because each record has a checksum. Both errors name the file. An older or forged file
+// with valid checksums is found only by fsm.Check, which compares the ledger's hashes.
 package pebblestore
 
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -69,6 +73,10 @@ const (
 	// flushAfter is the longest time between a commit and its flush. A region can be recovered from the disk of a
 	// killed voter only with the state that was flushed.
 	flushAfter = 10 * time.Second
+	// flushBytes is the most bytes that are appended before a flush begins.
+	flushBytes = 64 << 20
+	// manifestBytesMax limits Pebble's list of changes, which grows with each flush. Its default is 128 MiB.
+	manifestBytesMax = 256 << 10
 )
 
 var (
@@ -91,6 +99,8 @@ type Options struct {
 	Series []store.Series
 	// ReadOnly opens an existing store without changing the disk. Commit and Sync then fail.
 	ReadOnly bool
+	// NoPacking leaves new files plain. It is for measuring what is written, and what packing costs.
+	NoPacking bool
 	// FS is the file system. If it is nil, the store uses the operating system's and logs warnings about slow disks.
 	FS vfs.FS
 	// NoSlowDiskWarnings saves the ticker that Pebble runs for each file that it writes.
@@ -106,7 +116,7 @@ type Options struct {
 
 // testOptions are only for tests.
 type testOptions struct {
-	segmentBytes int64 // 0 means segmentBytesDefault
+	segmentBytes int64 // the size of every segment, and in place of flushBytes
 	withLog      bool  // Pebble has a write-ahead log
 	withoutSync  bool  // the files of series are not synced before Pebble makes a table
 }
@@ -114,7 +124,6 @@ type testOptions struct {
 func (o Options) withDefaults() Options {
 	o.CacheBytes = cmp.Or(o.CacheBytes, cacheBytesDefault)
 	o.MemTableBytes = cmp.Or(o.MemTableBytes, memTableBytesDefault)
-	o.test.segmentBytes = cmp.Or(o.test.segmentBytes, segmentBytesDefault)
 	o.FS = cmp.Or(o.FS, vfs.Default)
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	if o.OnFatal == nil {
@@ -135,7 +144,7 @@ func (o Options) validate() error {
 }
 
 func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
-	p := &pebble.Options{
+	popts := &pebble.Options{
 		CacheSize:                   o.CacheBytes + memTablesCached*o.MemTableBytes,
 		CompactionConcurrencyRange:  func() (lower, upper int) { return 1, compactionsMax },
 		DisableWAL:                  !o.test.withLog,
@@ -148,34 +157,37 @@ func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
 		Logger:                      h,
 		MemTableSize:                uint64(o.MemTableBytes), // #nosec G115 -- validated
 		MemTableStopWritesThreshold: memTablesMax,
+		MaxManifestFileSize:         manifestBytesMax,
 		MaxOpenFiles:                filelimit.Share(openFilesMax, 8),
 		ReadOnly:                    o.ReadOnly,
 	}
-	p.Experimental.CompactionScheduler = newScheduler()
+	popts.Experimental.CompactionScheduler = newScheduler()
 	if o.FS == vfs.Default && !o.NoSlowDiskWarnings {
-		p.WithFSDefaults()
+		popts.WithFSDefaults()
 	}
 
-	for i := range p.Levels {
-		p.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
-		p.TargetFileSizes[i] = min(int64(tableBytesMin)<<i, tableBytesMax)
+	for i := range popts.Levels {
+		popts.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBitsPerKey)
+		popts.TargetFileSizes[i] = min(int64(tableBytesMin)<<i, tableBytesMax)
 	}
-	return p
+	return popts
 }
 
 // Store is a store.Store in a directory.
 type Store struct {
-	db       *pebble.DB
-	lock     *pebble.Lock
-	fs       vfs.FS
-	health   *health
-	finder   finder
-	series   *allSeries
-	readOnly bool
+	db         *pebble.DB
+	lock       *pebble.Lock
+	fs         vfs.FS
+	health     *health
+	finder     finder
+	series     *allSeries
+	tidier     *tidier
+	readOnly   bool
+	flushBytes int64
 
-	counts    atomic.Pointer[[]uint64] // number of records of each series
-	appending sync.Mutex               // held by Commit
-	unflushed int64                    // guarded by appending; bytes appended since Commit last started a flush
+	extents   atomic.Pointer[extents] // after the last commit
+	appending sync.Mutex              // held by Commit
+	unflushed int64                   // guarded by appending; bytes appended since Commit last started a flush
 	// flushed is guarded by appending; closed at the end of that flush; nil before the first one.
 	flushed    <-chan struct{}
 	flushTimer *time.Timer // guarded by appending; starts the next flush; nil if there is nothing to flush
@@ -212,12 +224,14 @@ func Open(dir string, opts Options) (*Store, error) {
 	h := &health{log: opts.Logger.With("store", dir), onFatal: opts.OnFatal, failed: make(chan struct{})}
 	fs := &freezingFS{FS: opts.FS, dir: dir, health: h}
 	s := &Store{
-		lock:     lock,
-		fs:       opts.FS,
-		health:   h,
-		series:   newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes),
-		readOnly: opts.ReadOnly,
+		lock:       lock,
+		fs:         opts.FS,
+		health:     h,
+		series:     newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes),
+		readOnly:   opts.ReadOnly,
+		flushBytes: cmp.Or(opts.test.segmentBytes, flushBytes),
 	}
+	s.tidier = newTidier(s.series, &opts, &s.extents)
 
 	// The series are synced before Pebble writes a table, so that Pebble never counts records that the files lack.
 	fs.beforeCreate = s.series.sync
@@ -238,6 +252,9 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 		err = readFormat(s.fs, s.fs.PathJoin(dir, formatFileName), s.series.list)
 	} else {
 		err = checkFormat(s.fs, dir, s.series.list)
+		if err == nil {
+			err = syncManifests(s.fs, dir)
+		}
 	}
 
 	if err != nil {
@@ -258,28 +275,42 @@ func (s *Store) openLocked(dir string, popts *pebble.Options) (err error) {
 }
 
 func (s *Store) startSeries() error {
-	counts, err := s.countsIn(s.db)
+	list, err := s.extentsIn(s.db)
 	if err != nil {
 		return err
 	}
-	s.counts.Store(&counts)
-	return s.series.start(counts)
+	s.extents.Store(&list)
+
+	leftovers, err := s.series.start(list)
+	if err != nil || s.readOnly {
+		return err
+	}
+
+	// New segments may get other sizes than those that the crash left, and the two must not overlap.
+	for _, path := range leftovers {
+		if err := remove(s.fs, path); err != nil {
+			return err
+		}
+	}
+
+	s.tidier.start()
+	return nil
 }
 
-// countsIn returns the number of records of each series in the state that r reads.
-func (s *Store) countsIn(r pebble.Reader) ([]uint64, error) {
+// extentsIn returns the extents in the state that r reads.
+func (s *Store) extentsIn(r pebble.Reader) (extents, error) {
 	if len(s.series.list) == 0 {
 		return nil, nil
 	}
 
-	b, err := get(r, s.series.countsKey())
+	b, err := get(r, s.series.extentsKey())
 	if errors.Is(err, store.ErrNotFound) {
-		return make([]uint64, len(s.series.list)), nil
+		return make(extents, len(s.series.list)), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return s.series.decodeCounts(b)
+	return s.series.decodeExtents(b)
 }
 
 // enter begins a call that uses db, and leave ends it.
@@ -310,17 +341,20 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 		return s.finder.get(s.db, key)
 	}
 
-	value, err := s.series.get(at, key, *s.counts.Load())
+	pinned := s.tidier.pin(nil)
+	defer s.tidier.unpin(pinned)
+
+	value, err := s.series.get(at, key, (*pinned)[at])
 	if !errors.Is(err, store.ErrNotFound) {
 		return value, err
 	}
 
-	// A commit on another goroutine changes Pebble a moment before it changes counts.
-	counts, err := s.countsIn(s.db)
+	// A commit on another goroutine changes Pebble a moment before it changes extents.
+	list, err := s.extentsIn(s.db)
 	if err != nil {
 		return nil, err
 	}
-	return s.series.get(at, key, counts)
+	return s.series.get(at, key, list[at])
 }
 
 // Commit implements store.Store.
@@ -343,46 +377,41 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 	s.appending.Lock()
 	defer s.appending.Unlock()
 
-	counts := slices.Clone(*s.counts.Load())
-	spans := make([]store.Span, len(counts))
-	for i := range spans {
-		spans[i].End = counts[i]
-	}
+	before := *s.extents.Load()
+	spans := before.spans()
 	if err := store.CheckAppends(s.series.list, spans, writes); err != nil {
 		return err
 	}
-	for i := range spans {
-		if spans[i].First > 0 {
-			return errors.ErrUnsupported
-		}
-		counts[i] = spans[i].End
-	}
 
-	appended, err := s.series.append(writes)
+	after, appended, err := s.series.append(before, spans, writes)
 	if err != nil {
 		return s.settle("appending to series", err)
 	}
-	if err := s.apply(writes, counts, appended > 0); err != nil {
+	if err := s.apply(writes, after, !slices.Equal(before, after)); err != nil {
 		return s.settle("committing", err)
 	}
 
-	s.counts.Store(&counts)
+	s.extents.Store(&after)
 	if s.flushTimer == nil {
 		s.flushTimer = time.AfterFunc(flushAfter, s.flushAfterDelay)
 	}
 
 	// Limit how much a crash can lose, even if nobody calls Sync.
 	s.unflushed += appended
-	if s.unflushed >= s.series.segmentBytes {
-		s.unflushed = 0
-		return s.settle("flushing", s.startFlush())
+	if s.unflushed < s.flushBytes {
+		return s.health.err()
 	}
-	return s.health.err()
+	if s.flushed != nil {
+		s.health.await(s.flushed)
+	}
+
+	s.unflushed = 0
+	s.flushed, err = s.startFlush()
+	return s.settle("flushing", err)
 }
 
-// apply commits one batch to Pebble. It has the writes that belong to no series and, if grew is true, the number of
-// records of each series.
-func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err error) {
+// apply commits one batch to Pebble. It has the writes that belong to no series, and the extents if they have changed.
+func (s *Store) apply(writes []store.Write, list extents, changed bool) (err error) {
 	bytesInAll := 0
 	var own []int // positions in writes
 	for i := range writes {
@@ -394,7 +423,7 @@ func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err err
 
 	// A memtable inserts sorted keys faster. Of two writes of a key, the later one stays behind.
 	slices.SortFunc(own, func(i, j int) int { return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j) })
-	batch := s.db.NewBatchWithSize(bytesInAll + 8*len(counts) + 1 + recordOverheadBytes)
+	batch := s.db.NewBatchWithSize(bytesInAll + extentBytes*len(list) + 1 + recordOverheadBytes)
 	defer func() { err = errors.Join(err, batch.Close()) }()
 
 	for _, i := range own {
@@ -408,8 +437,8 @@ func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err err
 		}
 	}
 
-	if grew {
-		if err := batch.Set(s.series.countsKey(), encodeCounts(counts), nil); err != nil {
+	if changed {
+		if err := batch.Set(s.series.extentsKey(), list.encode(), nil); err != nil {
 			return err
 		}
 	}
@@ -419,13 +448,13 @@ func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err err
 	return err
 }
 
-// startFlush waits for the last flush and starts the next one in the background.
-func (s *Store) startFlush() (err error) {
-	if s.flushed != nil {
-		s.await(s.flushed)
+// startFlush starts a flush in the background. The caller holds appending.
+func (s *Store) startFlush() (done <-chan struct{}, err error) {
+	done, err = s.db.AsyncFlush()
+	if err == nil {
+		s.tidier.flushing(done)
 	}
-	s.flushed, err = s.db.AsyncFlush()
-	return err
+	return done, err
 }
 
 // flushAfterDelay flushes the commits of the last flushAfter.
@@ -440,25 +469,33 @@ func (s *Store) flushAfterDelay() {
 	_ = s.flush() // health has its error
 }
 
-// await waits for the end of a flush, or for a failure of the store. After a failure, Pebble may repeat the flush
-// forever.
-func (s *Store) await(flushed <-chan struct{}) {
-	select {
-	case <-flushed:
-	case <-s.health.failed:
-	}
-}
-
 // flush makes all commits durable. Pebble writes them into tables, and the files of the series are synced before.
 func (s *Store) flush() error {
 	if s.readOnly {
 		return fmt.Errorf("flushing: %w", pebble.ErrReadOnly)
 	}
-	flushed, err := s.db.AsyncFlush()
+
+	s.appending.Lock()
+	done, err := s.startFlush()
+	s.appending.Unlock()
 	if err == nil {
-		s.await(flushed)
+		s.health.await(done)
 	}
 	return s.settle("flushing", err)
+}
+
+// Tidy syncs the store, and returns when it has packed and deleted all the files that it may. The store does the same
+// by itself after each flush; call Tidy before measuring its size.
+func (s *Store) Tidy(ctx context.Context) error {
+	if err := s.enter(); err != nil {
+		return err
+	}
+	defer s.leave()
+
+	if err := s.flush(); err != nil {
+		return err
+	}
+	return s.tidier.tidy(ctx)
 }
 
 // settle returns the result of a write. After an error, the content of the disk is uncertain, so the store fails.
@@ -495,11 +532,13 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 	defer s.leave()
 
 	s.open.Add(1)
+	pinned := s.tidier.pin(nil)
 	snap := s.db.NewSnapshot()
 	return &snapshot{
-		store:  s,
-		snap:   snap,
-		counts: sync.OnceValues(func() ([]uint64, error) { return s.countsIn(snap) }),
+		store:   s,
+		snap:    snap,
+		pinned:  pinned,
+		extents: sync.OnceValues(func() (extents, error) { return s.extentsIn(snap) }),
 	}, nil
 }
 
@@ -509,6 +548,9 @@ func (s *Store) Checkpoint(dir string) error {
 		return err
 	}
 	defer s.leave()
+
+	s.tidier.working.Lock()
+	defer s.tidier.working.Unlock()
 
 	s.appending.Lock() // wait for a commit that has appended to the files but not to Pebble
 	lengths := s.series.lengths()
@@ -553,6 +595,7 @@ func (s *Store) Close() error {
 		s.flushTimer.Stop()
 	}
 
+	s.tidier.stop()
 	s.finder.forget()
 	if !s.readOnly && s.health.err() == nil {
 		_ = s.flush() // health has its error

@@ -1,6 +1,7 @@
 package pebblestore
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -17,10 +18,8 @@ import (
 )
 
 const (
-	// segmentBytesDefault is the size of every segment but the last.
-	segmentBytesDefault = 64 << 20
 	// segmentsOpenMax is the most segments of one file that are open for reading.
-	segmentsOpenMax = 256
+	segmentsOpenMax = 32
 	// aheadBytesMin and aheadBytesMax limit the read-ahead of a scan.
 	aheadBytesMin, aheadBytesMax = 4 << 10, 64 << 10
 	checksumBytes                = 4
@@ -37,38 +36,37 @@ func appendRecord(b, value []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, checksum(copied))
 }
 
-// segments is an append-only file in segments of a fixed size. A full segment never changes, so a checkpoint can share
-// it. Any number of goroutines may read. Only one at a time may append, and one at a time may sync.
+// segments is an append-only file in segments. A full segment never changes, so a checkpoint can share it. Any number
+// of goroutines may read. Only one at a time may append, one may sync, and one may tidy.
 type segments struct {
-	fs     vfs.FS
-	health *health
-	path   string // of a segment, without its number
-	size   int64  // of a segment
+	fs        vfs.FS
+	health    *health
+	frames    *frames
+	path      string // of a segment, without its suffix
+	fixedSize int64  // of a segment in tests; otherwise 0
 
-	length atomic.Int64 // of the whole file
-	synced int64        // length that is durable; used only by sync
+	length   atomic.Int64 // of the whole file, with the bytes that were cut
+	synced   atomic.Int64 // length that is durable
+	packedTo int64        // all segments before this offset are packed; used only by the tidier
 
 	mu      sync.RWMutex
-	writing []vfs.File         // guarded by mu; segments with bytes that may not be synced, and the last segment
-	reading map[int64]vfs.File // guarded by mu; by number
-	opened  []int64            // guarded by mu; the numbers in reading, in the order in which they were opened
+	list    []segment            // guarded by mu; sorted, without gaps
+	writing []vfs.File           // guarded by mu; segments with bytes that may not be synced, and the last segment
+	reading map[segment]vfs.File // guarded by mu
+	opened  []segment            // guarded by mu; the keys of reading, in the order in which they were opened
 }
-
-func (s *segments) name(number int64) string { return fmt.Sprintf("%s.%06d", s.path, number) }
 
 // append appends b to the file, with one write for each segment.
 func (s *segments) append(b []byte) error {
 	for len(b) > 0 {
 		length := s.length.Load()
-		number := length / s.size
-		at := length % s.size
-		file, err := s.writer(number, at == 0)
+		file, last, err := s.writer(length)
 		if err != nil {
 			return err
 		}
 
-		part := b[:min(int64(len(b)), s.size-at)]
-		if _, err := file.WriteAt(part, at); err != nil {
+		part := b[:min(int64(len(b)), last.end-length)]
+		if _, err := file.WriteAt(part, length-last.start); err != nil {
 			return err
 		}
 
@@ -78,29 +76,46 @@ func (s *segments) append(b []byte) error {
 	return nil
 }
 
-// writer returns the last segment for writing. If next is true, it first makes the segment with this number.
-func (s *segments) writer(number int64, next bool) (vfs.File, error) {
+// writer returns the segment for appending to a file of this length. If the last one is full, it makes the next.
+func (s *segments) writer(length int64) (vfs.File, segment, error) {
+	s.mu.RLock()
+	var last segment
+	var held int64
+	if n := len(s.list); n > 0 {
+		last = s.list[n-1]
+		held = length - s.list[0].start
+	}
+	writing := s.writing
+	s.mu.RUnlock()
+
+	full := last.end <= length
+	if !full && len(writing) > 0 {
+		return writing[len(writing)-1], last, nil
+	}
+	if full {
+		size := cmp.Or(s.fixedSize, segmentSize(held, length-s.synced.Load()))
+		last = segment{start: length, end: length + size}
+	}
+
+	file, err := s.fs.OpenReadWrite(s.name(last), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return nil, last, err
+	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-
-	if n := len(s.writing); n > 0 && !next {
-		return s.writing[n-1], nil
+	if full {
+		s.list = append(s.list, last)
 	}
-
-	file, err := s.fs.OpenReadWrite(s.name(number), vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return nil, err
-	}
-
 	s.writing = append(s.writing, file)
-	return file, nil
+	return file, last, nil
 }
 
 // sync makes the content durable that was written before the call, but not the names of new files. It reports whether
 // there was anything to sync.
 func (s *segments) sync() (bool, error) {
 	length := s.length.Load()
-	if length == s.synced {
+	if length == s.synced.Load() {
 		return false, nil
 	}
 
@@ -113,7 +128,7 @@ func (s *segments) sync() (bool, error) {
 		}
 	}
 
-	s.synced = length
+	s.synced.Store(length)
 
 	// All segments but the last are full and synced.
 	full := files[:len(files)-1]
@@ -138,111 +153,164 @@ func (s *segments) record(r reader, b []byte, offset, n int64) ([]byte, error) {
 
 	end := len(b) - checksumBytes
 	if binary.BigEndian.Uint32(b[end:]) != checksum(b[from:end]) {
-		last := offset + n - 1
-		return nil, s.health.damaged("what %s has from byte %d on, up to byte %d of %s, has changed",
-			s.name(offset/s.size), offset%s.size, last%s.size, s.name(last/s.size))
+		return nil, s.health.damaged("the record from %s to %s has changed", s.place(offset), s.place(offset+n-1))
 	}
 	return b[:end], nil
 }
 
+// place describes where an offset is on the disk.
+func (s *segments) place(offset int64) string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	g, _ := s.find(offset) // the caller has just read it
+	return fmt.Sprintf("byte %d of %s", offset-g.start, s.name(g))
+}
+
 func (s *segments) readAt(b []byte, offset int64) error {
 	for len(b) > 0 {
-		number := offset / s.size
-		at := offset % s.size
-		part := b[:min(int64(len(b)), s.size-at)]
-		if err := s.readSegment(part, number, at); err != nil {
+		n, err := s.readSegment(b, offset)
+		if err == nil && n == 0 {
+			err = s.open(offset)
+		}
+		if err != nil {
 			return err
 		}
-		b = b[len(part):]
-		offset += int64(len(part))
+
+		b = b[n:]
+		offset += int64(n)
 	}
 	return nil
 }
 
-func (s *segments) readSegment(b []byte, number, at int64) error {
+// readSegment reads the beginning of b from one segment. It returns 0 if that segment is not open.
+func (s *segments) readSegment(b []byte, offset int64) (n int, err error) {
 	s.mu.RLock()
-	file := s.reading[number]
-	if file == nil {
-		s.mu.RUnlock()
-		if err := s.open(number); err != nil {
-			return err
-		}
+	defer s.mu.RUnlock()
 
-		// Look the file up again, because another reader may have closed it while the mutex was free.
-		return s.readSegment(b, number, at)
+	g, err := s.find(offset)
+	file := s.reading[g]
+	if err != nil || file == nil {
+		return 0, err
 	}
 
-	_, err := file.ReadAt(b, at)
-	s.mu.RUnlock()
-	if errors.Is(err, io.EOF) {
-		return s.health.damaged("file %s is too short", s.name(number))
+	if g.packed {
+		n, err = s.frames.read(file, g, b, offset)
+	} else {
+		n, err = file.ReadAt(b[:min(int64(len(b)), g.end-offset)], offset-g.start)
 	}
-	return err
+
+	switch {
+	case errors.Is(err, errBadFrame):
+		return 0, s.health.damaged("file %s has changed: %w", s.name(g), err)
+	case errors.Is(err, io.EOF):
+		return 0, s.health.damaged("file %s is too short", s.name(g))
+	}
+	return n, err
 }
 
-// open opens a segment for reading. If too many are open, it closes the one that was opened first.
-func (s *segments) open(number int64) error {
+// open opens the segment that has offset for reading. If too many are open, it closes the one that was opened first.
+func (s *segments) open(offset int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.reading[number] != nil {
-		return nil
+	g, err := s.find(offset)
+	if err != nil || s.reading[g] != nil {
+		return err
 	}
 	if len(s.opened) >= filelimit.Share(segmentsOpenMax, 64) {
-		oldest := s.opened[0]
-		err := s.reading[oldest].Close()
-		delete(s.reading, oldest)
-		s.opened = s.opened[1:]
-		if err != nil {
+		if err := s.closeReader(s.opened[0]); err != nil {
 			return err
 		}
 	}
 
-	file, err := s.fs.Open(s.name(number))
+	file, err := s.fs.Open(s.name(g))
 	if errors.Is(err, os.ErrNotExist) {
-		return s.health.damaged("file %s is missing", s.name(number))
+		return s.health.damaged("file %s is missing", s.name(g))
 	}
 	if err != nil {
 		return err
 	}
 
-	s.reading[number] = file
-	s.opened = append(s.opened, number)
+	s.reading[g] = file
+	s.opened = append(s.opened, g)
 	return nil
 }
 
-// start sets the length after checking that the files are long enough. They may be longer after a crash. The rest is
-// then overwritten.
-func (s *segments) start(length int64) error {
-	for number := int64(0); number*s.size < length; number++ {
-		info, err := s.fs.Stat(s.name(number))
-		if errors.Is(err, os.ErrNotExist) {
-			return s.health.damaged("file %s is missing", s.name(number))
+// closeReader closes a segment if it is open for reading. The caller holds mu.
+func (s *segments) closeReader(g segment) error {
+	at := slices.Index(s.opened, g)
+	if at < 0 {
+		return nil
+	}
+
+	file := s.reading[g]
+	delete(s.reading, g)
+	s.opened = slices.Delete(s.opened, at, at+1)
+	return file.Close()
+}
+
+// removeBefore deletes the segments that end at offset or before. Nobody may read them.
+func (s *segments) removeBefore(offset int64) error {
+	s.mu.RLock()
+	cut := s.list[:s.search(offset)]
+	s.mu.RUnlock()
+
+	for _, g := range cut {
+		if err := remove(s.fs, s.name(g)); err != nil {
+			return err
 		}
+
+		// An open file would keep its space.
+		s.mu.Lock()
+		s.list = s.list[1:]
+		err := s.closeReader(g)
+		s.mu.Unlock()
 		if err != nil {
 			return err
 		}
-		if want := min(s.size, length-number*s.size); info.Size() < want {
-			return s.health.damaged("file %s has %d bytes of %d", s.name(number), info.Size(), want)
-		}
 	}
-
-	s.length.Store(length)
-	s.synced = length
 	return nil
+}
+
+// nextToPack returns the oldest plain segment, if as many durable bytes follow it as it has. The newest records stay
+// plain, because followers and active sessions read them.
+func (s *segments) nextToPack(durable int64) (segment, bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+
+	for _, g := range s.list[s.search(s.packedTo):] {
+		if !g.packed {
+			return g, g.end+g.size() <= durable
+		}
+		s.packedTo = g.end
+	}
+	return segment{}, false
+}
+
+// markPacked sends the readers of a plain segment to its packed file.
+func (s *segments) markPacked(g segment) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.list[s.search(g.start)].packed = true
+	return s.closeReader(g)
 }
 
 // checkpoint copies the file into dir. It shares segments that were full at length, and copies the others.
 func (s *segments) checkpoint(dir string, length int64) error {
 	now := s.length.Load()
-	for number := int64(0); number*s.size < now; number++ {
-		from := s.name(number)
+	s.mu.RLock()
+	list := slices.Clone(s.list)
+	s.mu.RUnlock()
+
+	for _, g := range list {
+		from := s.name(g)
 		to := s.fs.PathJoin(dir, s.fs.PathBase(from))
 		var err error
-		if (number+1)*s.size <= length {
+		switch {
+		case g.end <= length:
 			err = vfs.LinkOrCopy(s.fs, from, to)
-		} else {
-			err = vfs.LimitedCopy(s.fs, from, to, min(s.size, now-number*s.size))
+		case g.start < now:
+			err = vfs.LimitedCopy(s.fs, from, to, min(g.end, now)-g.start)
 		}
 
 		if err != nil {

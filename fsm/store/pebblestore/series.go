@@ -35,27 +35,27 @@ type series struct {
 
 // allSeries has all series of a store.
 type allSeries struct {
-	fs           vfs.FS
-	dir          string
-	health       *health
-	list         []store.Series
-	each         []*series
-	sorted       []int // positions in list, by prefix
-	segmentBytes int64
+	fs     vfs.FS
+	dir    string
+	health *health
+	list   []store.Series
+	each   []*series
+	sorted []int // positions in list, by prefix
 
 	syncing sync.Mutex
 }
 
 func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segmentBytes int64) *allSeries {
-	a := &allSeries{fs: fs, dir: dir, health: h, list: list, segmentBytes: segmentBytes}
+	a := &allSeries{fs: fs, dir: dir, health: h, list: list}
 	for _, l := range list {
 		file := func(what string) segments {
 			return segments{
-				fs:      fs,
-				health:  h,
-				path:    fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s", l.Prefix, what)),
-				size:    segmentBytes,
-				reading: map[int64]vfs.File{},
+				fs:        fs,
+				health:    h,
+				path:      fs.PathJoin(dir, fmt.Sprintf("series-%02x-%s.", l.Prefix, what)),
+				frames:    newFrames(),
+				fixedSize: segmentBytes,
+				reading:   map[segment]vfs.File{},
 			}
 		}
 
@@ -84,11 +84,11 @@ type source struct{ values, index reader }
 
 func (s *series) direct() source { return source{&s.values, s.index} }
 
-// locate returns the offset and the length of record n in the file of values.
-func (s *series) locate(from source, n uint64) (offset, length int64, err error) {
+// locate returns the offset and the length of the record at position n in the file of values.
+func (s *series) locate(from source, n int64) (offset, length int64, err error) {
 	if s.index == nil {
 		length = int64(s.ValueBytes + checksumBytes)
-		return int64(n) * length, length, nil //nolint:gosec // n is below the number of records
+		return n * length, length, nil
 	}
 
 	buffer, ok := s.buffers.Get().(*[indexRecordBytes]byte)
@@ -97,7 +97,7 @@ func (s *series) locate(from source, n uint64) (offset, length int64, err error)
 	}
 	defer s.buffers.Put(buffer)
 
-	entry, err := s.index.record(from.index, buffer[:0], int64(n)*indexRecordBytes, indexRecordBytes) //nolint:gosec // as above
+	entry, err := s.index.record(from.index, buffer[:0], n*indexRecordBytes, indexRecordBytes)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -106,15 +106,15 @@ func (s *series) locate(from source, n uint64) (offset, length int64, err error)
 	length = int64(binary.BigEndian.Uint32(entry[8:]))
 
 	// The file may come from another voter, which can forge checksums.
-	if start > math.MaxInt64/2 || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
+	if start > fileBytesMax || length < checksumBytes || length > store.ValueBytesMax+checksumBytes {
 		return 0, 0, s.health.damaged("the index of series %q has %d bytes at %d for record %d",
 			s.Prefix, length, start, n)
 	}
 	return int64(start), length, nil
 }
 
-// read appends the value of record n, which must exist, to b.
-func (s *series) read(from source, b []byte, n uint64) ([]byte, error) {
+// read appends the value of the record at position n, which must exist, to b.
+func (s *series) read(from source, b []byte, n int64) ([]byte, error) {
 	offset, length, err := s.locate(from, n)
 	if err != nil {
 		return nil, err
@@ -122,13 +122,16 @@ func (s *series) read(from source, b []byte, n uint64) ([]byte, error) {
 	return s.values.record(from.values, b, offset, length)
 }
 
-// get reads a key of the series at a position in the list. counts has the number of records of each series.
-func (a *allSeries) get(at int, key []byte, counts []uint64) ([]byte, error) {
+// get reads a key of the series at a position in the list.
+func (a *allSeries) get(at int, key []byte, e extent) ([]byte, error) {
 	n, ok := a.list[at].Number(key)
-	if !ok || n >= counts[at] {
+	if !ok || n >= e.End {
 		return nil, store.ErrNotFound
 	}
-	return a.each[at].read(a.each[at].direct(), nil, n)
+	if n < e.First {
+		return nil, store.ErrPruned
+	}
+	return a.each[at].read(a.each[at].direct(), nil, e.position(n))
 }
 
 func (s *series) add(value []byte) {
@@ -161,40 +164,80 @@ func emptied(b []byte) []byte {
 	return b[:0]
 }
 
-// start sets the number of records.
-func (s *series) start(count uint64) error {
-	if count > math.MaxInt64/(store.ValueBytesMax+checksumBytes) {
-		return s.health.damaged("series %q has %d records", s.Prefix, count)
-	}
+// start finds the segments of an extent, see [segments.start].
+func (s *series) start(names []string, e extent) (leftovers []string, err error) {
 	if s.index != nil {
-		if err := s.index.start(int64(count) * indexRecordBytes); err != nil {
-			return err
+		leftovers, err = s.index.start(names, e.position(e.First)*indexRecordBytes, e.position(e.End)*indexRecordBytes)
+		if err != nil {
+			return nil, err
 		}
 	}
 
-	if count == 0 {
-		return s.values.start(0)
+	// With a forged length, the next commit would overwrite records.
+	if s.index == nil || e.First < e.End {
+		offset, length, err := s.locate(s.direct(), e.position(e.End)-1)
+		if err != nil {
+			return nil, err
+		}
+		if offset+length != e.length {
+			return nil, s.health.damaged("series %q ends at byte %d, not at %d", s.Prefix, offset+length, e.length)
+		}
 	}
 
-	offset, length, err := s.locate(s.direct(), count-1)
+	from, err := s.offsetOf(e, e.First)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return s.values.start(offset + length)
+	more, err := s.values.start(names, from, e.length)
+	return append(leftovers, more...), err
 }
 
-// append writes the records that belong to series to their files. It returns the number of bytes.
-func (a *allSeries) append(writes []store.Write) (appended int64, err error) {
+// offsetOf returns where record n begins in the file of values. n may be the end of the extent.
+func (s *series) offsetOf(e extent, n uint64) (int64, error) {
+	switch n {
+	case e.End:
+		return e.length, nil
+	case e.origin:
+		return 0, nil
+	}
+	offset, _, err := s.locate(s.direct(), e.position(n))
+	return offset, err
+}
+
+// removeBefore deletes the segments that have only records before n.
+func (s *series) removeBefore(e extent, n uint64) error {
+	offset, err := s.offsetOf(e, n)
+	if err == nil {
+		err = s.values.removeBefore(offset)
+	}
+	if err == nil && s.index != nil {
+		err = s.index.removeBefore(e.position(n) * indexRecordBytes)
+	}
+	return err
+}
+
+// append writes the records that belong to series to their files. spans are those after the writes. It returns the new
+// extents and the number of bytes.
+func (a *allSeries) append(
+	before extents, spans []store.Span, writes []store.Write,
+) (after extents, appended int64, err error) {
+	after = slices.Clone(before)
 	for i := range writes {
-		if at := store.FindSeries(a.list, writes[i].Key); at >= 0 {
+		if at := store.FindSeries(a.list, writes[i].Key); at >= 0 && !writes[i].Cut {
 			a.each[at].add(writes[i].Value)
+			after[at].End++
 		}
 	}
-	for _, s := range a.each {
+
+	for i, s := range a.each {
 		appended += int64(len(s.pendingValues) + len(s.pendingIndex))
 		err = errors.Join(err, s.flush())
+
+		// The records that a cut of a new series skips take no room in the files.
+		skipped := spans[i].End - after[i].End
+		after[i] = extent{Span: spans[i], origin: before[i].origin + skipped, length: s.values.length.Load()}
 	}
-	return appended, err
+	return after, appended, err
 }
 
 // sync makes everything durable that was written before the call.
@@ -219,14 +262,22 @@ func (a *allSeries) sync() error {
 	return syncDir(a.fs, a.dir)
 }
 
-// start sets the number of records of each series.
-func (a *allSeries) start(counts []uint64) error {
-	for i, s := range a.each {
-		if err := s.start(counts[i]); err != nil { //nolint:gosec // there is one count for each
-			return err
-		}
+// start finds the segments of each series, see [segments.start].
+func (a *allSeries) start(list extents) (leftovers []string, err error) {
+	names, err := a.fs.List(a.dir)
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	slices.Sort(names)
+
+	for i, e := range list {
+		more, err := a.each[i].start(names, e)
+		if err != nil {
+			return nil, err
+		}
+		leftovers = append(leftovers, more...)
+	}
+	return leftovers, nil
 }
 
 // lengths returns the length of each file.
@@ -261,29 +312,6 @@ func (a *allSeries) close() (err error) {
 		}
 	}
 	return err
-}
-
-// countsKey is the key of a record in Pebble with the number of records of each series, 8 bytes each. It is the prefix
-// of the first series, which readers of the store never look up in Pebble.
-func (a *allSeries) countsKey() []byte { return []byte{a.list[0].Prefix} }
-
-func encodeCounts(counts []uint64) []byte {
-	b := make([]byte, 0, 8*len(counts))
-	for _, n := range counts {
-		b = binary.BigEndian.AppendUint64(b, n)
-	}
-	return b
-}
-
-func (a *allSeries) decodeCounts(b []byte) ([]uint64, error) {
-	if len(b) != 8*len(a.list) {
-		return nil, a.health.damaged("the number of records of %d series takes %d bytes", len(a.list), len(b))
-	}
-	counts := make([]uint64, 0, len(a.list))
-	for ; len(b) > 0; b = b[8:] {
-		counts = append(counts, binary.BigEndian.Uint64(b))
-	}
-	return counts, nil
 }
 
 // validateSeries checks Options.Series. Prefix 255 is not allowed, because a scan of a series needs an upper bound of

@@ -23,7 +23,7 @@ import (
 func made(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "state")
-	st, err := open(vfs.Default, dir)
+	st, err := pebblestore.Open(dir, options(vfs.Default))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func made(t *testing.T) string {
 		}
 	}
 
-	if err := st.Close(); err != nil {
+	if err := errors.Join(st.Tidy(t.Context()), st.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -44,7 +44,8 @@ func made(t *testing.T) string {
 // TestDamageIsNamed damages one file of a series at a time. Opening or reading the store must return an error that
 // names the file.
 func TestDamageIsNamed(t *testing.T) {
-	const values, index, numbers = "series-50-values.000002", "series-50-index.000000", "series-51-values.000000"
+	const values, packed = "series-50-values.*0", "series-50-values.*20000.packed"
+	const index, numbers = "series-50-index.*", "series-51-values.*"
 	flip := func(at int) func([]byte) []byte { return func(b []byte) []byte { b[at] ^= 1; return b } }
 	cut := func(b []byte) []byte { return b[:len(b)-1] }
 	missing := func([]byte) []byte { return nil }
@@ -63,17 +64,23 @@ func TestDamageIsNamed(t *testing.T) {
 		{"last segment cut short", numbers, cut},
 		{"index cut short", index, cut},
 		{"segment missing", values, missing},
+		{"size of frames", packed, flip(0)},
+		{"offset of a frame", packed, flip(5)},
+		{"bit of a frame", packed, flip(30)},
+		{"packed segment cut short", packed, cut},
+		{"packed segment missing", packed, missing},
 		{"index missing", index, missing},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := made(t)
-			path := filepath.Join(dir, test.file)
+			path := files(t, dir, test.file)[0]
 			b, err := os.ReadFile(path)
 			if err != nil {
 				t.Fatal(err)
 			}
 			if b = test.change(b); b == nil {
 				err = os.Remove(path)
+				path = path[:strings.Index(path, ".000")] // only its name said where it ends
 			} else {
 				err = os.WriteFile(path, b, 0o600)
 			}
@@ -172,7 +179,7 @@ func TestCheckpointSharesFullSegments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if full := own.Size() == 10_000; full != os.SameFile(own, other) {
+		if full := own.Size() == 10_000 || strings.HasSuffix(path, ".packed"); full != os.SameFile(own, other) {
 			t.Errorf("%s of %d bytes: shared is %v", path, own.Size(), os.SameFile(own, other))
 		}
 		if os.SameFile(own, other) {

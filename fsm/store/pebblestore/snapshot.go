@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -12,10 +13,11 @@ import (
 )
 
 type snapshot struct {
-	store  *Store
-	mu     sync.RWMutex
-	snap   *pebble.Snapshot         // guarded by mu; nil once closed
-	counts func() ([]uint64, error) // number of records of each series; read at the first call
+	store   *Store
+	mu      sync.RWMutex
+	snap    *pebble.Snapshot        // guarded by mu; nil once closed
+	extents func() (extents, error) // read at the first call
+	pinned  *extents                // guarded by mu; not newer than snap; nil after AllowCuts
 }
 
 // enter begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
@@ -42,11 +44,14 @@ func (s *snapshot) Get(key []byte) ([]byte, error) {
 		return get(s.snap, key)
 	}
 
-	counts, err := s.counts()
+	list, err := s.extents()
 	if err != nil {
 		return nil, err
 	}
-	return s.store.series.get(at, key, counts)
+
+	pinned := s.store.tidier.pin(s.pinned)
+	defer s.store.tidier.unpin(pinned)
+	return s.store.series.get(at, key, list[at].cutAt((*pinned)[at].First))
 }
 
 func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
@@ -54,7 +59,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 		return err
 	}
 
-	counts, err := s.counts()
+	list, err := s.extents()
 	isEmptyRange := upper != nil && bytes.Compare(lower, upper) >= 0
 	if err != nil || isEmptyRange {
 		s.mu.RUnlock()
@@ -65,15 +70,22 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	lowerBound := append([]byte(nil), lower...)
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: lowerBound, UpperBound: upper})
 
-	// visit may need the mutex. So the scan releases it, and keeps the store open by this count instead.
+	// visit may need the mutex. So the scan releases it, and keeps the store and its files by these counts instead.
 	s.store.open.Add(1)
 	defer s.store.open.Add(-1)
+	pinned := s.store.tidier.pin(s.pinned)
+	defer s.store.tidier.unpin(pinned)
 	s.mu.RUnlock()
 	if err != nil {
 		return fmt.Errorf("scanning: %w", err)
 	}
 
-	err = s.store.series.merge(it, counts, lower, upper, visit)
+	list = slices.Clone(list)
+	for i, e := range *pinned {
+		list[i] = list[i].cutAt(e.First)
+	}
+
+	err = s.store.series.merge(it, list, lower, upper, visit)
 	if errors.Is(err, store.ErrEnough) {
 		err = nil
 	}
@@ -82,7 +94,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 
 // merge visits the records of Pebble and those of the series, in the order of their keys.
 func (a *allSeries) merge(
-	it *pebble.Iterator, counts []uint64, lower, upper []byte, visit func(key, value []byte) error,
+	it *pebble.Iterator, list extents, lower, upper []byte, visit func(key, value []byte) error,
 ) error {
 	it.First()
 
@@ -90,7 +102,7 @@ func (a *allSeries) merge(
 	inPebble := func(before int) error {
 		for ; it.Valid() && int(it.Key()[0]) < before; it.Next() {
 			if store.FindSeries(a.list, it.Key()) >= 0 {
-				continue // see countsKey
+				continue // see extentsKey
 			}
 			if err := visit(it.Key(), it.Value()); err != nil {
 				return err
@@ -101,14 +113,14 @@ func (a *allSeries) merge(
 
 	for _, at := range a.sorted {
 		s := a.each[at]
-		end := counts[at]
+		end := list[at].End
 		if upper != nil {
 			end = min(end, s.Seek(upper))
 		}
 		if err := inPebble(int(s.Prefix)); err != nil {
 			return err
 		}
-		if err := s.scan(s.Seek(lower), end, visit); err != nil {
+		if err := s.scan(list[at], s.Seek(lower), end, visit); err != nil {
 			return err
 		}
 	}
@@ -116,18 +128,31 @@ func (a *allSeries) merge(
 	return inPebble(1 << 8)
 }
 
-// scan visits the records from ≤ n < to.
-func (s *series) scan(from, to uint64, visit func(key, value []byte) error) (err error) {
+// scan visits the records from ≤ n < to that were not cut.
+func (s *series) scan(e extent, from, to uint64, visit func(key, value []byte) error) (err error) {
 	var key, value []byte
 	files := source{&ahead{file: &s.values}, &ahead{file: s.index}}
-	for n := from; n < to && err == nil; n++ {
-		value, err = s.read(files, value[:0], n)
+	for n := max(from, e.First); n < to && err == nil; n++ {
+		value, err = s.read(files, value[:0], e.position(n))
 		if err == nil {
 			key = s.AppendKey(key[:0], n)
 			err = visit(key, value)
 		}
 	}
 	return err
+}
+
+func (s *snapshot) AllowCuts() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unpin()
+}
+
+func (s *snapshot) unpin() {
+	if s.pinned != nil {
+		s.store.tidier.unpin(s.pinned)
+		s.pinned = nil
+	}
 }
 
 func (s *snapshot) Close() error {
@@ -140,6 +165,7 @@ func (s *snapshot) Close() error {
 
 	err := s.snap.Close()
 	s.snap = nil
+	s.unpin()
 	s.store.open.Add(-1)
 	if err != nil {
 		return fmt.Errorf("closing a snapshot: %w", err)

@@ -20,7 +20,7 @@ type model struct {
 	backend   Backend
 	store     store.Store
 	state     map[string]string
-	counts    []uint64 // number of records of each series
+	counts    []uint64 // number of the next record of each series
 	snapshots []modelSnapshot
 	reopened  *int // number of times in all runs
 }
@@ -43,6 +43,7 @@ func runModel(t *testing.T, backend Backend) {
 
 		t.Repeat(map[string]func(*rapid.T){
 			"commit":     m.commit,
+			"cut":        m.cut,
 			"refuse":     m.refuse,
 			"get":        m.get,
 			"scan":       m.scan,
@@ -120,11 +121,52 @@ func (m *model) commit(t *rapid.T) {
 	noError(t, m.store.Commit(writes))
 }
 
+// cut cuts a series anywhere, and may append to it in the same transaction.
+func (m *model) cut(t *rapid.T) {
+	at, w := m.drawAppend(t)
+	series := Series()[at]
+	last := m.counts[at]
+	if last == 0 {
+		last = 15 // a new series may begin anywhere
+	}
+
+	first := rapid.Uint64Range(0, last).Draw(t, "first")
+	m.counts[at] = max(m.counts[at], first)
+	for n := range first {
+		delete(m.state, string(series.AppendKey(nil, n)))
+	}
+
+	txn := store.NewTxn(m.store)
+	child := txn.Child()
+	child.Cut(series.AppendKey(nil, first))
+	if rapid.Bool().Draw(t, "append") {
+		key := series.AppendKey(nil, m.counts[at])
+		child.Set(key, w.Value)
+		m.state[string(key)] = string(w.Value)
+		m.counts[at]++
+	}
+	child.Merge()
+	noError(t, m.store.Commit(txn.Writes()))
+}
+
+// absent returns the error of Get for a key that is not in the state.
+func (m *model) absent(key string) error {
+	for at, series := range Series() {
+		if n, ok := series.Number([]byte(key)); ok && n < m.counts[at] {
+			return store.ErrPruned
+		}
+	}
+	return store.ErrNotFound
+}
+
 // refuse tries a commit whose last write is wrong.
 func (m *model) refuse(t *rapid.T) {
 	at, good := m.drawAppend(t)
 	wrong := rapid.SampledFrom([]store.Write{
 		good, del(string(good.Key)), set(string(Series()[at].AppendKey(nil, m.counts[at]+2)), string(good.Value)),
+		{Key: Series()[at].AppendKey(nil, m.counts[at]+2), Cut: true},
+		{Key: good.Key, Cut: true, Delete: true},
+		{Key: []byte("a"), Cut: true},
 	})
 	writes := []store.Write{set(drawKey(t, "key"), "refused"), good, wrong.Draw(t, "wrong")}
 	isError(t, m.store.Commit(writes), store.ErrNotAppended)
@@ -135,7 +177,7 @@ func (m *model) get(t *rapid.T) {
 	got, err := m.store.Get([]byte(key))
 	want, ok := m.state[key]
 	if !ok {
-		isError(t, err, store.ErrNotFound)
+		isError(t, err, m.absent(key))
 		return
 	}
 

@@ -1,0 +1,81 @@
+package pebblestore
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/bizra/bizra/fsm/store"
+)
+
+const (
+	extentBytes = 4 * 8
+	// These limits keep offsets from overflowing.
+	recordsMax   = math.MaxInt64 / (store.ValueBytesMax + checksumBytes)
+	fileBytesMax = math.MaxInt64 / 2
+)
+
+// extent says what the files of a series hold in one state of the store.
+type extent struct {
+	store.Span
+	origin uint64 // number of the record at offset 0
+	length int64  // of the file of values, with the bytes that were cut
+}
+
+// extents has the extent of each series. It never changes once a commit has published it.
+type extents []extent
+
+// position returns how many records the files have ever had before record n.
+func (e extent) position(n uint64) int64 {
+	return int64(n - e.origin) // #nosec G115 -- at most recordsMax
+}
+
+// cutAt returns e without the records before first.
+func (e extent) cutAt(first uint64) extent {
+	e.First = min(max(e.First, first), e.End)
+	return e
+}
+
+func (list extents) spans() []store.Span {
+	spans := make([]store.Span, len(list))
+	for i, e := range list {
+		spans[i] = e.Span
+	}
+	return spans
+}
+
+// extentsKey is the key of the extents in Pebble. It is the prefix of the first series, which readers of the store
+// never look up in Pebble.
+func (a *allSeries) extentsKey() []byte { return []byte{a.list[0].Prefix} }
+
+func (list extents) encode() []byte {
+	b := make([]byte, 0, extentBytes*len(list))
+	for _, e := range list {
+		b = binary.BigEndian.AppendUint64(b, e.origin)
+		b = binary.BigEndian.AppendUint64(b, e.First)
+		b = binary.BigEndian.AppendUint64(b, e.End)
+		b = binary.BigEndian.AppendUint64(b, uint64(e.length)) // #nosec G115 -- a length
+	}
+	return b
+}
+
+func (a *allSeries) decodeExtents(b []byte) (extents, error) {
+	if len(b) != extentBytes*len(a.list) {
+		return nil, a.health.damaged("the extents of %d series take %d bytes", len(a.list), len(b))
+	}
+
+	list := make(extents, 0, len(a.list))
+	for _, s := range a.list {
+		origin := binary.BigEndian.Uint64(b)
+		span := store.Span{First: binary.BigEndian.Uint64(b[8:]), End: binary.BigEndian.Uint64(b[16:])}
+		length := binary.BigEndian.Uint64(b[24:])
+		ordered := origin <= span.First && span.First <= span.End
+		if !ordered || span.End-origin > recordsMax || length > fileBytesMax {
+			return nil, a.health.damaged("series %q has records %d to %d, counted from %d, in %d bytes",
+				s.Prefix, span.First, span.End, origin, length)
+		}
+
+		list = append(list, extent{span, origin, int64(length)})
+		b = b[extentBytes:]
+	}
+	return list, nil
+}
