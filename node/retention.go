@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/instrument"
-	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -99,17 +98,14 @@ func (n *Node) addRetention(s *wire.Status) {
 
 // prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
 func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
-	folder := home.FolderFollow
-	if votes {
-		folder = home.FolderState
-	} else if n.cfg.Memo.OpenMemberState != nil {
+	if !votes && n.cfg.Memo.OpenMemberState != nil {
 		return nil
 	}
 
 	ledgers := []retention.Ledger{{
 		Region:    n.home.Identity.Region,
 		State:     n.state,
-		Snapshots: snapshot.NewFolder(snapshot.DirOf(n.home.Path(folder))),
+		Snapshots: n.snapshots(),
 		Holds: []retention.Hold{
 			{Name: wire.WaitsForExport, Reached: n.exported},
 			{Name: wire.WaitsForParent, Reached: n.anchored},

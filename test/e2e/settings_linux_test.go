@@ -29,11 +29,14 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 		{"hook", "mode", "observe"},
 		{"hook", "export", receiver},
 		{"up", "--observe", "--yes"},
+		{"up", "--keep", "90d", "--archive", "none", "--yes"},
 	} {
 		if _, stderr, code := u.run(args...); code != 1 || !strings.Contains(stderr, "needs your signature") {
 			t.Errorf("bizra %v without a terminal: exit %d, %s", args, code, stderr)
 		}
 	}
+	signs("up", "--keep", "90d", "--archive", "none", "--yes")
+	shows("90 days; archive: none", false)
 	signs("hook", "mode", "observe")
 	observing, err := os.ReadFile(config)
 	if err != nil || !u.passes(harm) {
