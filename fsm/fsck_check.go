@@ -47,19 +47,20 @@ func CheckApplied(ctx context.Context, st store.Store, cfg Config, progress Prog
 	return applied, m.Close()
 }
 
-func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
-	es, err := v.entries()
+func (m *Machine) check(ctx context.Context, view *View, progress Progress) error {
+	es, err := view.entries()
 	if err != nil {
 		return err
 	}
 
-	if es.first > v.Horizon() {
+	if es.first > view.Horizon() {
 		return fmt.Errorf("%w: the ledger begins at entry %d, but execution needs it from entry %d on",
-			ErrDiverged, es.first, v.Horizon())
+			ErrDiverged, es.first, view.Horizon())
 	}
 
 	visit := func(index int64, data []byte) error { return m.checkEntry(es, index, data) }
-	if err := v.Ledger().Verify(ctx, visit, func(done, total int64) { progress("ledger", done, total) }); err != nil {
+	report := func(done, total int64) { progress("ledger", done, total) }
+	if err := view.Ledger().Verify(ctx, visit, report); err != nil {
 		return fmt.Errorf("check the ledger: %w", err)
 	}
 
@@ -75,7 +76,7 @@ func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
 		{"market", m.checkMarket},
 	} {
 		progress(c.what, 0, 1)
-		if err := c.run(ctx, v); err != nil {
+		if err := c.run(ctx, view); err != nil {
 			return fmt.Errorf("check the %s: %w", c.what, err)
 		}
 		progress(c.what, 1, 1)

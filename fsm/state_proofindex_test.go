@@ -70,3 +70,24 @@ func TestProofIndex(t *testing.T) {
 		}
 	}
 }
+
+func TestProofIndexForgets(t *testing.T) {
+	const (
+		firstBlock = 64 * groupEntries
+		size       = firstBlock + 2*groupEntries
+		first      = firstBlock + groupEntries
+	)
+	running, started := newProofIndex(), newProofIndex()
+	started.forget(first)
+	for _, x := range []*proofIndex{running, started} {
+		for i := x.size.Load(); i < size; i++ {
+			x.addRow(i, &row{proof: true, digest: uint64(i)})
+		}
+		x.forget(first)
+
+		found := slices.Collect(x.candidates(proofKey{byDigest, first}, size))
+		if freed := (*x.blocks.Load())[0] == nil; !freed || !slices.Contains(found, first) {
+			t.Errorf("the first block is freed: %v; the candidates for entry %d are %d", freed, first, found)
+		}
+	}
+}

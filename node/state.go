@@ -164,11 +164,17 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 }
 
 // setsAside reports whether the verified state lacks entries of the old one, though this voter was told to keep all.
-func (s *state) setsAside(old *fsm.View) (bool, error) {
-	first, err1 := old.Ledger().First()
-	size, err2 := old.Ledger().Size()
-	losesEntries := first < min(size, s.incomingFirst.Load())
-	return losesEntries && !s.node.cfg.Keep.Prunes(true), errors.Join(err1, err2)
+func (s *state) setsAside(old fsm.ViewOpener) (bool, error) {
+	const votes = true
+	if s.node.cfg.Keep.Prunes(votes) {
+		return false, nil
+	}
+
+	return fsm.Query(old, func(v *fsm.View) (bool, error) {
+		first, err1 := v.Ledger().First()
+		size, err2 := v.Ledger().Size()
+		return first < min(size, s.incomingFirst.Load()), errors.Join(err1, err2)
+	})
 }
 
 // sharedMember is a member's state whose views are counted. It reports new documents and patterns to the node.

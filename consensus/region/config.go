@@ -25,7 +25,7 @@ type Config struct {
 	VerifyState func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
 	// SetsAside is asked before a verified state replaces this voter's. If it returns true, the old one stays in the
 	// home, as state.until-SIZE. It may be nil.
-	SetsAside func(old *fsm.View) (bool, error)
+	SetsAside func(old fsm.ViewOpener) (bool, error)
 	// OpenLog opens Raft's log in a directory; bolt and a write-ahead log.
 	OpenLog func(dir string) (LogBacking, error)
 

@@ -616,6 +616,7 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	r := &replica{
 		snapshots:       l.snaps,
 		onOpened:        func(StateMachine) error { return nil },
+		onReplacing:     func(StateMachine) error { return nil },
 		onCopied:        func(string) error { return nil },
 		align:           func(*pointer) error { return nil },
 		onConfiguration: func(raft.Configuration) {},
@@ -654,4 +655,32 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	case <-time.After(check.Patience):
 		t.Fatal("Open and Restore wait for each other")
 	}
+}
+
+func TestReplacedStateIsSetAside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
+			smallSnapshots(id, cfg)
+			cfg.SetsAside = func(fsm.ViewOpener) (bool, error) { return true, nil }
+		})
+		c.start()
+		defer c.stop()
+
+		l := c.leader(10 * time.Second)
+		behind := c.others(l)[0]
+		last := behind.current().Status().LastIndex
+		c.crash(behind)
+		c.fill(l, "while away", last+30)
+
+		// The second start removes leftovers, and must spare the old state.
+		c.restart(behind)
+		c.agree(20 * time.Second)
+		c.crash(behind)
+		c.restart(behind)
+		c.agree(20 * time.Second)
+
+		if files, err := filepath.Glob(filepath.Join(behind.home, "state.until-*", "*")); len(files) == 0 {
+			t.Errorf("the home has no old state after a snapshot (%v)", err)
+		}
+	})
 }

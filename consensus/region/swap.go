@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/bizra/bizra/fsm"
 )
 
 // A received snapshot replaces the state in these steps. Each is durable before the next begins.
@@ -159,7 +157,7 @@ func (r *Region) setAside(old StateMachine) error {
 	if r.cfg.SetsAside == nil {
 		return nil
 	}
-	if wanted, err := fsm.Query(old, r.cfg.SetsAside); err != nil || !wanted {
+	if wanted, err := r.cfg.SetsAside(old); err != nil || !wanted {
 		return err
 	}
 

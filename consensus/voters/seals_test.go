@@ -34,6 +34,8 @@ type replica struct {
 	down    bool
 	stopped *Divergence
 	asked   int
+
+	firstSeal int64
 }
 
 // replicas is a region in virtual time.
@@ -116,6 +118,9 @@ func (x *replica) Seals() int64 {
 func (x *replica) SealAt(n int64) (*fsm.Seal, error) {
 	if n < 0 || n >= int64(len(x.made)) {
 		return nil, fsm.ErrNotFound
+	}
+	if n < x.firstSeal {
+		return nil, fsm.ErrPruned
 	}
 	return x.made[n], nil
 }
@@ -486,6 +491,25 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 
 		if _, ok := seals[2].Agreed(); ok || len(diverged) > 0 {
 			t.Error("the one that differs agrees, or another stopped")
+		}
+	})
+}
+
+// TestSealsAgreeAfterPruning: in a quiet region, the seals that voters compare after a start reach into pruned ones.
+func TestSealsAgreeAfterPruning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplicas(t, 3)
+		r.sealAll("old")
+		r.sealAll("new")
+		for _, x := range r.all {
+			x.firstSeal = 1
+		}
+
+		r.compare()
+		defer r.close()
+		r.settle(time.Second)
+		if got := r.all[0].agreed(); got != 1 {
+			t.Errorf("agreed on seal %d, want 1", got)
 		}
 	})
 }

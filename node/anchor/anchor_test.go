@@ -1,9 +1,15 @@
 package anchor
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // The tests with running nodes are in sim/anchor_test.go.
@@ -27,5 +33,16 @@ func TestLimitsOfAParent(t *testing.T) {
 		if err := c.parent.Validate(); (err == nil) != c.valid {
 			t.Errorf("%+v: %v, want valid: %v", c.parent, err, c.valid)
 		}
+	}
+}
+
+func TestPrunedAnchorIsNoFork(t *testing.T) {
+	r := testregion.NewForgetful(t, "a")
+	seal := r.CertifiedDay(2)
+	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
+	r.OutliveHashes()
+
+	if err := checkLast(r.View(), seal.Origin, last); !errors.Is(err, fsm.ErrPruned) || errors.Is(err, errRefused) {
+		t.Errorf("comparing with a pruned anchor: %v, want ErrPruned, and that another node is asked", err)
 	}
 }

@@ -105,24 +105,24 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 
 var errMirrorShort = errors.New("the mirror has fewer entries")
 
-// CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says
+// CheckKept returns an error if a region's ledger does not begin with kept, the prefix that a proposed document says
 // the region keeps in its new generation.
 //
 // If the mirror is too short to compare, it is enough that the document keeps all entries that this region voted for.
 // The vote is a lock, so another ledger will get no votes from this region. See [fsm.Lock].
-func (l Ledgers) CheckKept(region string, k federation.Kept) error {
+func (l Ledgers) CheckKept(region string, kept federation.Kept) error {
 	compare := func(v *fsm.View) (err error) {
-		if size, err := v.Ledger().Size(); err != nil || size < k.Entries {
+		if size, err := v.Ledger().Size(); err != nil || size < kept.Entries {
 			return errors.Join(errMirrorShort, err)
 		}
-		same, err := fsm.Keeps(k, v.Ledger())
+		same, err := fsm.Keeps(kept, v.Ledger())
 		if errors.Is(err, fsm.ErrPruned) {
 			return fmt.Errorf("the %d entries that region %s keeps are too old to compare: restore it from a newer "+
-				"backup, or let it begin a new ledger: %w", k.Entries, region, err)
+				"backup, or let it begin a new ledger: %w", kept.Entries, region, err)
 		}
 		if err == nil && !same {
 			err = fmt.Errorf("the ledger of region %s does not begin with the %d entries that the document keeps",
-				region, k.Entries)
+				region, kept.Entries)
 		}
 		return err
 	}
@@ -134,9 +134,9 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil
-	case err == nil && lock.Last.Size > k.Entries:
+	case err == nil && lock.Last.Size > kept.Entries:
 		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, "+
-			"and this node's mirror is too short to compare them", lock.Last.Size, region, k.Entries)
+			"and this node's mirror is too short to compare them", lock.Last.Size, region, kept.Entries)
 	}
 
 	return err

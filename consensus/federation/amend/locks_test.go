@@ -1,6 +1,7 @@
 package amend
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs
@@ -188,5 +190,30 @@ func TestStepInVain(t *testing.T) {
 	c.lastStep = stepName(adopt)
 	if c.repeatsLast(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
 		t.Error("want one pause before the same step, and none before another")
+	}
+}
+
+// TestAncientLocksDoNotStopAnOrigin: slow or lying regions report more pruned checkpoints than there are places.
+func TestAncientLocksDoNotStopAnOrigin(t *testing.T) {
+	mirror := testregion.NewForgetful(t, "b")
+	reports := make([]fsm.LockReport, 3)
+	for i := range reports {
+		reports[i].Complete = true
+		for range 2 {
+			reports[i].Notes = append(reports[i].Notes, fsm.CertifiedNote(mirror.Certify(mirror.CertifiedDay(1))))
+		}
+	}
+	want := fsm.CertifiedNote(mirror.Certify(mirror.OutliveHashes()))
+
+	ledgers := Ledgers{Region: "a", Read: func(_ string, read func(*fsm.View) error) error {
+		return fsm.WithView(mirror.Machine, read)
+	}}
+	notes, pending := ledgers.selectLocks(handoverWith(mirror.Fed, reports...), []string{"b"})
+	if len(pending) > 0 || len(notes) != 1 || !slices.Equal(notes[0], want) {
+		t.Errorf("pending: %v, taken over: %s; want only the certified %s", pending, notes, want)
+	}
+
+	if err := ledgers.CheckKept("b", federation.Kept{Entries: 3}); !errors.Is(err, fsm.ErrPruned) {
+		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
 	}
 }

@@ -89,7 +89,11 @@ type replica struct {
 // newWorld returns a federation in which the regions have taken over all locks, except those on the pending origins.
 func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
-	fed := fsmtest.New(regions, voters, fsmtest.Open, fsmtest.Later(2))
+	return newWorldOf(t, fsmtest.New(regions, voters, fsmtest.Open, fsmtest.Later(2)), voters, pending...)
+}
+
+func newWorldOf(t testing.TB, fed *fsmtest.Federation, voters int, pending ...string) *world {
+	t.Helper()
 	w := &world{
 		t:         t,
 		fed:       fed,
@@ -121,7 +125,7 @@ func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 				w:       w,
 				zone:    z,
 				id:      fmt.Sprintf("%s-%d", r.Name, i+1),
-				st:      store.NewMemory(),
+				st:      store.NewMemory(fsm.Series()...),
 				mirrors: map[string]*replica{},
 			}
 			w.nodes[n.id] = n

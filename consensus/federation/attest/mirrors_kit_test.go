@@ -111,7 +111,7 @@ func (n *node) follow(origin string) {
 // shown gives the node an empty mirror that follows a fork of a region; "" is the region's own ledger.
 func (n *node) shown(z *zone, fork string) {
 	n.w.t.Helper()
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: n.w.document})
+	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: z.name, Document: n.w.document})
 	n.w.check(err)
 	n.w.t.Cleanup(func() { _ = m.Close() })
 	n.mirrors[z.name] = &replica{m: m, source: fork}

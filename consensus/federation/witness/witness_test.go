@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -307,5 +308,29 @@ func TestWitnessAfterARestore(t *testing.T) {
 	seal := certified(t, r)
 	if err := w.ask(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("the witness has not cosigned the new generation: %v", err)
+	}
+}
+
+// TestWitnessBehindTheHashes: this node cannot help the witness, but notices when a node with an archive has done so.
+func TestWitnessBehindTheHashes(t *testing.T) {
+	_, s, w := watched(t)
+	r := testregion.NewForgetful(t, "a")
+	w.state = r.Machine
+	r.CertifiedDay(2)
+	if err := w.ask(t.Context(), w.all[0]); err != nil {
+		t.Fatal(err)
+	}
+
+	seal := r.OutliveHashes()
+	if err := w.ask(t.Context(), w.all[0]); !errors.Is(err, fsm.ErrPruned) {
+		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
+	}
+
+	s.mu.Lock()
+	s.tree = tlog.Tree{N: seal.Size, Hash: seal.Root}
+	s.mu.Unlock()
+	next := r.CertifiedDay(1)
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(next.Body())) != 1 {
+		t.Errorf("the witness has caught up, but does not cosign: %v", err)
 	}
 }

@@ -26,6 +26,7 @@ type Region struct {
 	Fed     *fsmtest.Federation
 	Name    string
 	Machine *fsm.Machine
+	Store   store.Store
 	Now     int64 // the leader's clock, Unix milliseconds
 
 	t        testing.TB
@@ -42,10 +43,13 @@ func New(t testing.TB, fed *fsmtest.Federation, name string) *Region {
 // NewAt is [New] with another time of the genesis entry.
 func NewAt(t testing.TB, fed *fsmtest.Federation, name string, nowMillis int64) *Region {
 	t.Helper()
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: name})
+	st := store.NewMemory(fsm.Series()...)
+	m, err := fsm.Open(st, fsm.Config{Region: name})
 	must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
-	r := &Region{Fed: fed, Name: name, Machine: m, Now: nowMillis, t: t, operator: fed.Operator(name, nowMillis)}
+	r := &Region{
+		Fed: fed, Name: name, Machine: m, Store: st, Now: nowMillis, t: t, operator: fed.Operator(name, nowMillis),
+	}
 	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
 	return r
 }

@@ -1,0 +1,80 @@
+package attest_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// TestRegionVotesAgainAfterPruning: region d is away while all prune the ledger of a. Then the quorum needs d, and
+// somebody replays the messages of the first day.
+func TestRegionVotesAgainAfterPruning(t *testing.T) {
+	for name, days := range map[string]int{"its lock has hashes": 4, "its lock has none": testregion.HashDays} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+			origin := w.nodes["a-1"]
+			away := w.nodes["d-1"]
+			passDay := func(entries int) {
+				w.now += fsmtest.DayMillis
+				origin.zone.sealed(w, entries)
+				w.followAndVote("a", 1000)
+			}
+
+			passDay(1)
+			firstDay := slices.Clone(w.sent)
+			lock := away.locked("a")
+			away.crash()
+			for range 4 {
+				passDay(ledger.TileWidth / 4)
+			}
+			for range days {
+				passDay(1)
+			}
+
+			away.start()
+			away.follow("a")
+			w.pruneEverywhere(origin)
+			w.check(away.Mirror("a", func(v *fsm.View) error {
+				_, err := v.Ledger().Root(lock)
+				if first, _ := v.FirstSeal(); first == 0 || (err != nil) != (days == testregion.HashDays) {
+					t.Fatalf("the test does not test: seals begin at %d, and the lock's root gives %v", first, err)
+				}
+				return nil
+			}))
+
+			w.nodes["c-1"].crash()
+			w.elect(away)
+			for _, n := range w.all() {
+				for _, p := range firstDay {
+					n.step(attest.Received{Data: p.data})
+				}
+			}
+			passDay(1)
+
+			if got := origin.att.Status().Size; got != origin.m.Size() || strings.Contains(w.out.String(), "ALARM") {
+				t.Errorf("%d of %d entries are attested, want all and no alarm (%v); the last events:\n%s",
+					got, origin.m.Size(), w.stats, last(w.out.String(), 12))
+			}
+		})
+	}
+}
+
+// pruneEverywhere prunes a node's ledger and all its mirrors as far as possible.
+func (w *world) pruneEverywhere(origin *node) {
+	certificates := w.certs[origin.zone.name]
+	for _, n := range w.all() {
+		m := n.m
+		if n != origin {
+			m = n.mirrors[origin.zone.name].m
+		}
+		_, err := m.ApplyCertificate(certificates[len(certificates)-1])
+		w.check(err)
+		w.check(m.Prune(w.t.Context(), m.Size()))
+	}
+}

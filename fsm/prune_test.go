@@ -1,0 +1,239 @@
+package fsm_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"sync"
+	"testing"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// expiredSessions is so many that pruning them takes several batches.
+const expiredSessions = 3*ledger.TileWidth + 10
+
+// expiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.
+// The first 600 entries have a seal each.
+func expiredRegion(t *testing.T) (*testregion.Region, *fsm.Seal) {
+	t.Helper()
+	r := testregion.NewForgetful(t, "a")
+	oldest := r.CertifiedDay(1)
+
+	agent := r.Fed.Agent("busy", r.Now)
+	for r.Machine.Size() < expiredSessions {
+		r.Accept(agent.Sign(action.SessionOpen, open(fmt.Sprint("s", r.Machine.Size())), ""))
+		if r.Machine.Size() <= 600 {
+			r.Apply(r.Fed.Certify(r.Seal()))
+		}
+	}
+
+	for range 3 {
+		r.CertifiedDay(1)
+	}
+	return r, oldest
+}
+
+func mustSucceed(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// dyingStore fails after a number of commits.
+type dyingStore struct {
+	store.Store
+	commits int
+}
+
+func (s *dyingStore) Commit(writes []store.Write) error {
+	s.commits--
+	if s.commits < 0 {
+		return store.ErrClosed
+	}
+	return s.Store.Commit(writes)
+}
+
+func TestPruneIsInterruptedAfterEachCommit(t *testing.T) {
+	r, _ := expiredRegion(t)
+	cfg := fsm.Config{Region: "a"}
+
+	starts := 0
+	for done := false; !done; starts++ {
+		m, err := fsm.Open(&dyingStore{r.Store, 1}, cfg)
+		mustSucceed(t, err)
+		err = m.Prune(t.Context(), math.MaxInt64)
+		done = err == nil
+		if starts > 20 {
+			t.Fatalf("pruning has not ended after %d starts: %v", starts, err)
+		}
+		mustSucceed(t, m.Close(), fsm.Check(t.Context(), r.Store, cfg, quiet))
+
+		if err := m.Prune(t.Context(), 0); !errors.Is(err, fsm.ErrNoState) {
+			t.Fatalf("pruning a closed machine: %v, want ErrNoState", err)
+		}
+	}
+	if starts < 5 {
+		t.Errorf("pruning took %d commits, want one for the series, and two each for seals and sessions", starts)
+	}
+
+	records := map[string]int{}
+	mustSucceed(t, r.Store.Scan(nil, nil, func(key, _ []byte) error {
+		records[string(key[:1])]++
+		return nil
+	}))
+	for prefix, want := range map[string]int{"E": 13, "R": 13, "U": 13, "N": 13, "Z": 4, "C": 4} {
+		if records[prefix] != want {
+			t.Errorf("%d records with prefix %s are left, want %d", records[prefix], prefix, want)
+		}
+	}
+}
+
+func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
+	r, oldest := expiredRegion(t)
+	before := r.View()
+	certifyAgain := func() []*fsm.Attested {
+		return []*fsm.Attested{r.Apply(r.Fed.Certify(oldest)).Attested, r.Apply(fsm.EncodeCertify(1, nil)).Attested}
+	}
+
+	want := certifyAgain()
+	mustSucceed(t, r.Machine.Prune(t.Context(), math.MaxInt64))
+	if got := certifyAgain(); !reflect.DeepEqual(got, want) {
+		t.Errorf("old certificates give %+v and %+v, but gave %+v and %+v", got[0], got[1], want[0], want[1])
+	}
+
+	v := r.View()
+	for size := range r.Machine.Size() + 2 {
+		want, _ := before.SealFrom(size)
+		got, err := v.SealFrom(size)
+		if gone := size < 600; gone != errors.Is(err, fsm.ErrPruned) || !gone && got != want {
+			t.Fatalf("the seal from %d entries is %d, %v; it was %d", size, got, err, want)
+		}
+	}
+
+	_, sealErr := v.SealAt(oldest.Number)
+	_, certificateErr := v.Certificate(oldest.Number)
+	_, entryErr := v.Entry(1)
+	for _, err := range []error{sealErr, certificateErr, entryErr} {
+		if !errors.Is(err, fsm.ErrPruned) || errors.Is(err, fsm.ErrNotFound) {
+			t.Errorf("reading what was pruned: %v, want only ErrPruned", err)
+		}
+	}
+
+	// The hashes stay, an open view keeps its entries, and a late certificate does not stop the replica.
+	_, err1 := v.Ledger().ConsistencyProof(oldest.Size, r.Machine.Size())
+	_, err2 := before.Entry(1)
+	_, err3 := r.Machine.ApplyCertificate(r.Certify(oldest))
+	mustSucceed(t, err1, err2, err3)
+}
+
+func TestPruneStopsAtTheHorizonAndTheCertificate(t *testing.T) {
+	r := testregion.NewForgetful(t, "a")
+	expectFirst := func(when string, want int64) {
+		mustSucceed(t, r.Machine.Prune(t.Context(), math.MaxInt64))
+		if first, err := r.View().Ledger().First(); err != nil || first != want {
+			t.Fatalf("%s, the first entry is %d, %v; want %d", when, first, err, want)
+		}
+	}
+
+	r.CertifiedDay(ledger.TileWidth)
+	expectFirst("before the horizon has moved", 0)
+
+	for _, sessions := range []int{ledger.TileWidth, 1, 1, 1} {
+		r.Now += fsmtest.DayMillis
+		agent := r.Fed.Agent("uncertified", r.Now)
+		for range sessions {
+			r.Accept(agent.Sign(action.SessionOpen, open(fmt.Sprint("s", r.Machine.Size())), ""))
+		}
+	}
+	expectFirst("with one of two expired tiles certified", ledger.TileWidth)
+
+	r.CertifiedDay(1)
+	expectFirst("with both certified", 2*ledger.TileWidth)
+}
+
+// eagerContext does something whenever pruning looks at it, which is between batches.
+type eagerContext struct {
+	context.Context //nolint:containedctx // it is a context
+	do              func()
+}
+
+func (c eagerContext) Err() error {
+	c.do()
+	return nil
+}
+
+func TestPruneSparesSessionsThatAreOpenedAgain(t *testing.T) {
+	r, _ := expiredRegion(t)
+	agent := r.Fed.Agent("again", r.Now)
+	var ids []string
+	reopen := func() {
+		for range 10 {
+			ids = append(ids, fmt.Sprint("s", 1+len(ids)*37%700))
+			r.Accept(agent.Sign(action.SessionOpen, open(ids[len(ids)-1]), ""))
+		}
+	}
+
+	// One call takes turns with the commands, and the other runs beside both.
+	var beside sync.WaitGroup
+	var besideErr error
+	beside.Go(func() { besideErr = r.Machine.Prune(t.Context(), ledger.TileWidth) })
+	err := r.Machine.Prune(eagerContext{t.Context(), reopen}, math.MaxInt64)
+	beside.Wait()
+	mustSucceed(t, err, besideErr, fsm.Check(t.Context(), r.Store, fsm.Config{Region: "a"}, quiet))
+
+	v := r.View()
+	for _, id := range ids {
+		if _, err := v.Session(id); err != nil {
+			t.Errorf("session %s was opened again during pruning, and is lost: %v", id, err)
+		}
+	}
+}
+
+func TestCheckRefusesAStoreThatIsPrunedTooFar(t *testing.T) {
+	r := testregion.NewForgetful(t, "a")
+	r.CertifiedDay(ledger.TileWidth)
+	cfg := fsm.Config{Region: "a", Archive: r.View().Ledger()}
+
+	txn := store.NewTxn(r.Store)
+	mustSucceed(t, r.View().Ledger().Prune(txn, 0, ledger.TileWidth), r.Store.Commit(txn.Writes()))
+	if err := fsm.Check(t.Context(), r.Store, cfg, quiet); !errors.Is(err, fsm.ErrDiverged) {
+		t.Errorf("checking a store that lacks entries after the horizon: %v, want ErrDiverged", err)
+	}
+}
+
+func TestCertificateReplacesOnlySmallerLocks(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	o := newOrigin(t, fed, 40, 40, "")
+	fork := newOrigin(t, fed, 40, 5, "'")
+	over := func(certified, next []byte, proof tlog.TreeProof) []byte {
+		return fsm.EncodeVoteOver(certified, "b", 1, next, nil, proof)
+	}
+
+	r := newRig(t, fed)
+	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
+	r.attest(over(o.at(4), fork.at(30), fork.proof(4, 30)), fsm.RefusedConsistency)
+	r.attest(over(o.at(20), fork.at(30), fork.proof(20, 30)), fsm.RefusedTaken)
+	r.attest(over(fork.at(20), fork.at(20), nil), fsm.RefusedSmaller)
+	r.attest(over(fork.atBy("c", 20), fork.at(30), fork.proof(20, 30)), fsm.RefusedNote)
+	if got := r.lock("b").Last.Size; got != 10 {
+		t.Fatalf("refused votes have moved the lock from 10 to %d", got)
+	}
+
+	vote := over(o.at(20), o.at(30), o.proof(20, 30))
+	r.attest(vote, "")
+	again := r.attest(vote, "")
+	if lock := r.lock("b"); !again.Repeated || lock.Last.Size != 30 || len(lock.Notes)+len(lock.Taken) != 1 {
+		t.Errorf("after the same vote twice: %+v, and the lock is %+v; want a repetition, and only 30", again, lock)
+	}
+}

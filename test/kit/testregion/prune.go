@@ -1,0 +1,51 @@
+package testregion
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// HashDays is a number of days after which hashes have expired under [fsmtest.ShortHistory].
+const HashDays = 26
+
+// NewForgetful returns a region of four that has a short history, and admits any agent without a quota.
+func NewForgetful(t testing.TB, name string) *Region {
+	t.Helper()
+	return New(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), name)
+}
+
+// CertifiedDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewForgetful].
+func (r *Region) CertifiedDay(sessions int) *fsm.Seal {
+	r.t.Helper()
+	r.Now += fsmtest.DayMillis
+	agent := r.Fed.Agent("daily", r.Now)
+	for range sessions {
+		id := fmt.Sprint("s", r.Machine.Size())
+		r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": r.Name, "session": id}, ""))
+	}
+
+	seal := r.Seal()
+	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
+	return seal
+}
+
+// OutliveHashes lets days pass, and prunes even the hashes of all present entries. It returns the newest seal.
+func (r *Region) OutliveHashes() (newest *fsm.Seal) {
+	r.t.Helper()
+	size := r.Machine.Size()
+	r.CertifiedDay(ledger.TileWidth)
+	for range HashDays {
+		newest = r.CertifiedDay(1)
+	}
+
+	must(r.t, r.Machine.Prune(r.t.Context(), newest.Size))
+	if first, err := r.View().Ledger().FirstHash(); err != nil || first <= size {
+		r.t.Fatalf("hashes begin at entry %d (%v), want after %d", first, err, size)
+	}
+	return newest
+}
