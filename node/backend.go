@@ -12,13 +12,16 @@ import (
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 type backend struct{ n *Node }
@@ -140,7 +143,34 @@ func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, 
 		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
 	}
 	records, next, err := voter.TextsFrom(first, last, bytesMax)
+	if err != nil {
+		return nil, 0, apiError(err)
+	}
+
+	// Texts are pruned after their entries. So the records are complete if the entries are still there now.
+	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]textstore.Record, error) {
+		begins, err := v.Ledger().First()
+		archive := backup.Dir(b.n.cfg.archiveFolder())
+		outlivesEntry := archive == "" && first == last && len(records) > 0 // as the text of a memory does
+		if err != nil || first >= begins || outlivesEntry {
+			return records, err
+		}
+
+		erasures, err := b.n.state.Erasures(0)
+		if err == nil {
+			records, next, err = archive.PrunedTexts(v.Ledger(), erasures, first, last, bytesMax)
+		}
+		return records, err
+	})
 	return records, next, apiError(err)
+}
+
+func (b backend) Snapshots() *snapshot.Folder {
+	folder := home.FolderFollow
+	if b.n.runsRaft() {
+		folder = home.FolderState
+	}
+	return snapshot.NewFolder(snapshot.DirOf(b.n.home.Path(folder)))
 }
 
 func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {

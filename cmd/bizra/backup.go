@@ -41,7 +41,7 @@ documents and the texts beside proofs. It checks everything against the newest c
 again to copy what is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
 Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and
-"bizra ledger restore" makes a node from it.
+"bizra ledger restore" makes a node from it. A node with --archive DIR prunes only what the directory has.
 
 Reading entries needs a login or a token with the role reader.
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -45,7 +46,7 @@ type bundleOptions struct {
 func newBundleCommand() *cobra.Command {
 	opts := &bundleOptions{}
 	cmd := &cobra.Command{
-		Use:   "bundle DIGEST|--call N|--session ID",
+		Use:   "bundle DIGEST|INDEX|--call N|--session ID",
 		Short: "Save a proof, or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from
 the entry to the root of the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is
@@ -53,6 +54,10 @@ the digest of the proof's envelope, or its envelope_id. --call names a call as "
 the ID under which it waited, or by a number: on your own machine 1 is the newest, and in a region it is an entry.
 The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
 the tokens and the digests of the texts. With --session, bundle saves the attested state of a session instead.
+
+INDEX is the index in the proof's receipt. It also finds an entry that the node has pruned, in the node's archive.
+--backup reads such an archive directly. From there, and for an expired session, --session saves the last step, without
+a proof of the state.
 
 "bizra verify" checks a bundle. It needs only the federation document.
 
@@ -68,6 +73,7 @@ root's document. With --session, it proves the session's last entry. It also pro
 newer certificate.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --wait --out bundle.json
   bizra bundle --call 1 --wait --out call.json
+  bizra bundle 4711 --backup /backup/eu --out old.json
   bizra bundle --session build-17 > session.json
   bizra verify bundle.json --federation federation.json`,
 		Args: opts.checkArgs,
@@ -117,6 +123,9 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 	bundle, err := certificate.ParseBundle(data)
 	if err != nil {
 		return fmt.Errorf("the node sent an invalid bundle: %w", err)
+	}
+	if isGiven(cmd, "session") && bundle.State == nil && !opts.root {
+		note(cmd, "this bundle proves a step, but not that it was the last: it has no state of the session")
 	}
 	if opts.texts {
 		if data, err = opts.withTexts(cmd, bundle); err != nil {
@@ -187,7 +196,7 @@ func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) 
 	if err != nil {
 		return nil, err
 	}
-	if b.Texts, err = region.Texts(cmd.Context(), fmt.Sprintf("%x", e.Envelope.Digest()), opts.token); err != nil {
+	if b.Texts, err = region.Texts(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.token); err != nil {
 		return nil, err
 	}
 	if len(b.Texts) == 0 {
@@ -278,11 +287,7 @@ func (w *waiting) await(ctx context.Context, region *client.Client, r *client.Re
 // until the bundle exists.
 func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 	if opts.backup != "" {
-		if len(args) == 0 || isGiven(cmd, "texts") || isGiven(cmd, "wait") || isGiven(cmd, "root") {
-			return nil, usagef("--backup: a backup has only bundles of proofs: name a digest, and leave out --call, " +
-				"--session, --root, --texts and --wait")
-		}
-		return backup.Dir(opts.backup).Bundle(cmd.Context(), args[0])
+		return opts.bundleFromBackup(cmd, args)
 	}
 
 	wait := opts.root || opts.wait
@@ -331,6 +336,16 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	}
 
 	return data, err
+}
+
+func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {
+	if isGiven(cmd, "call") || opts.texts || opts.wait || opts.root {
+		return nil, usagef("--backup: a backup has only plain bundles: leave out --call, --root, --texts and --wait")
+	}
+	if len(args) == 0 {
+		return backup.Dir(opts.backup).SessionBundle(cmd.Context(), opts.session)
+	}
+	return backup.Dir(opts.backup).Bundle(cmd.Context(), args[0])
 }
 
 // proofOfCall returns the digest of a call's proof. With wait, it waits while the call is in the outbox.

@@ -88,6 +88,10 @@ func exists(path string) bool {
 
 // ifNotFound replaces an error that matches [client.ErrNotFound] by one that tells the user what to do.
 func ifNotFound(err error, format string, args ...any) error {
+	// A node that has pruned cannot know that something never existed, and its own advice is better.
+	if problem, ok := errors.AsType[*client.Problem](err); ok && problem.FirstEntry > 0 {
+		return err
+	}
 	if errors.Is(err, client.ErrNotFound) {
 		return fmt.Errorf(format, args...)
 	}

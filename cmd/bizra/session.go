@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -57,6 +58,9 @@ func newSessionShowCommand() *cobra.Command {
 
 func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
 	session, err := region.Session(cmd.Context(), args[0])
+	if errors.Is(err, client.ErrNotFound) && traceOf(cmd, region, args[0]).Total.Calls > 0 {
+		return nil, err // it has expired, and the node says where its entries are
+	}
 	if err != nil {
 		return nil, notFound(args[0], err)
 	}
@@ -65,6 +69,10 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 	shown := &shownSession{Session: session, Steps: []shownStep{}, trace: trace}
 	err = eachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)
+		if len(page.Nodes) > 0 && page.Nodes[0].Number > *from {
+			note(cmd, "the steps begin at %d, because the node has pruned the entries before %d",
+				page.Nodes[0].Number, page.FirstEntry)
+		}
 		shown.Steps = append(shown.Steps, opts.withOperations(cmd, region, page)...)
 		shown.Next = page.Next
 		return page.Next, err

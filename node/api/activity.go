@@ -81,30 +81,30 @@ func (s *Server) withIndex(
 			"This node has no index of calls and entries: it was started with --activity=false, or its log says why. "+
 				"Ask another node of the region.")
 	}
-	return s.workView(r.Context(), Stale, func(ctx context.Context, v view) (*reply, error) {
-		lag, err := s.awaitIndex(ctx, v)
+	return s.workView(r.Context(), Stale, func(ctx context.Context, state view) (*reply, error) {
+		lag, err := s.awaitIndex(ctx, state)
 		if err != nil {
 			return nil, err
 		}
-		if s.cfg.Activity.Generation() != v.generations.ID() {
+		if s.cfg.Activity.Generation() != state.generations.ID() {
 			return nil, &Unavailable{
 				Reason: "The region was restored, and the index of calls is being compared with its ledger",
 			}
 		}
 
-		size, err := v.AttestedSize()
+		size, err := state.AttestedSize()
 		if err != nil {
 			return nil, err
 		}
 
-		x, err := read(ctx, v, size)
+		x, err := read(ctx, state, size)
 		switch {
 		case errors.Is(err, activity.ErrNotFound) && lag != nil:
 			missing := failf(http.StatusNotFound, "The index does not have this, or not yet. %v Ask again later.", lag)
 			missing.header = lagHeaders(lag)
 			err = missing
 		case errors.Is(err, activity.ErrNotFound):
-			err = errors.Join(fsm.ErrNotFound, err)
+			err = state.explainSearch(errors.Join(fsm.ErrNotFound, err))
 		case errors.Is(err, activity.ErrSlow):
 			err = failf(http.StatusBadRequest,
 				"This search takes too long: choose a shorter period, or search for whole words.")
@@ -114,7 +114,7 @@ func (s *Server) withIndex(
 		if err != nil {
 			return nil, err
 		}
-		return indexReply(x, lag)
+		return indexReply(x, lag, state.first)
 	})
 }
 
@@ -125,6 +125,7 @@ func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error)
 		return nil, err
 	}
 
+	indexed = max(indexed, v.first) // an index that is being rebuilt skips the pruned entries
 	oldestMissing, err := v.Entry(indexed)
 	if err != nil {
 		return nil, err
@@ -134,12 +135,16 @@ func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error)
 }
 
 // indexReply returns the reply with an answer from the index. lag may be nil.
-func indexReply(answer any, lag *wire.IndexLag) (*reply, error) {
+func indexReply(answer any, lag *wire.IndexLag, first int64) (*reply, error) {
 	switch list := answer.(type) {
 	case *wire.Activity:
 		list.Behind = lag
+		list.FirstEntry = first
+	case *wire.ActiveSessions:
+		list.FirstEntry = first
 	case *wire.Entries:
 		list.Behind = lag
+		list.FirstEntry = first
 	}
 
 	rep, err := jsonReply(answer, nil)

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
@@ -36,6 +37,7 @@ const (
 //   - [*Unavailable]: nothing was decided; the client may try again.
 //   - [*Overloaded]: the same, because of too many requests.
 //   - [fsm.ErrNotFound]: the requested object does not exist yet.
+//   - [fsm.ErrPruned]: the node has deleted it.
 //   - A context's error: the outcome is unknown.
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
@@ -51,8 +53,11 @@ type Backend interface {
 	Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
-	// Texts returns the texts that the region stores beside entries, as [textstore.Store.From] does.
+	// Texts returns the texts that the region stores beside entries, as [textstore.Store.From] does. It
+	// reads those of pruned entries from the archive.
 	Texts(first, last, bytesMax int64) (records []textstore.Record, next int64, err error)
+	// Snapshots returns the folder with the snapshots of the region's own ledger.
+	Snapshots() *snapshot.Folder
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*fsm.SessionProof, error)
 	// Document returns a federation document that the ledger of any region names, or [fsm.ErrNotFound].

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/pci"
@@ -67,7 +68,7 @@ func (s *Server) entryRoutes() []route {
 			like(id("Index of the entry, or digest of its proof"), entryPattern,
 				"the index of an entry, or the digest of a proof"),
 			consistency()).
-			or(http.StatusNotFound).showing(),
+			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
 }
 
@@ -75,7 +76,8 @@ func (s *Server) entryRoutes() []route {
 func (v view) named(id string) (*fsm.Entry, error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], id) {
-		return v.EntryOf(digest)
+		entry, err := v.EntryOf(digest)
+		return entry, v.explainSearch(err)
 	}
 	if index, err := strconv.ParseInt(id, 10, 64); err == nil && index >= 0 && index < v.size {
 		return v.Entry(index)
@@ -85,12 +87,12 @@ func (v view) named(id string) (*fsm.Entry, error) {
 
 // firstFrom returns the index of the first entry from a time on. Log time never goes back.
 func (v view) firstFrom(at time.Time) (index int64, err error) {
-	found := sort.Search(int(v.size), func(i int) bool {
-		e, failure := v.Entry(int64(i))
+	found := sort.Search(int(v.size-v.first), func(i int) bool {
+		e, failure := v.Entry(v.first + int64(i))
 		err = cmp.Or(err, failure)
 		return err != nil || !time.UnixMilli(e.TimeMillis).Before(at)
 	})
-	return int64(found), err
+	return v.first + int64(found), err
 }
 
 // entryQuery translates a request for [activity.Index.Entries].
@@ -107,7 +109,7 @@ func (v view) entryQuery(given args) (wire.EntryQuery, error) {
 		Limit:       given.limit() + 1,
 	}
 
-	first := int64(0)
+	first := v.first
 	end := v.size
 	var err1, err2 error
 	if given[sinceParam] != "" {
@@ -122,6 +124,8 @@ func (v view) entryQuery(given args) (wire.EntryQuery, error) {
 		first = max(first, e.Index)
 		end = min(end, e.Index+1)
 		query.Session = given["session"]
+	case errors.Is(err, fsm.ErrPruned):
+		// The list has no pruned entries, but the number may name a session.
 	case !errors.Is(err, fsm.ErrNotFound):
 		return query, err
 	case given["search"] != "" && given["search"] != query.Session: // two different sessions
@@ -352,21 +356,61 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		page := new(wire.ActiveSessions)
-		page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
-			return last.Newest
-		})
-
 		// This needs a new view, because the index may be ahead of the first one.
+		page := new(wire.ActiveSessions)
 		return page, s.withView(ctx, Stale, func(v view) error {
+			// The index is pruned after the ledger.
+			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Newest < v.first })
+			page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
+				return last.Newest
+			})
+
 			for i := range page.Sessions {
-				state, err := v.Session(page.Sessions[i].ID)
-				if err != nil {
+				if err := s.addState(ctx, v, &page.Sessions[i]); err != nil {
 					return err
 				}
-				page.Sessions[i].Session = v.sessionOf(state)
 			}
 			return nil
 		})
 	})
+}
+
+// addState adds a session's state. For an expired session, it adds what its last step and its opening tell.
+func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession) error {
+	state, err := v.Session(shown.ID)
+	if err == nil {
+		shown.Session = v.sessionOf(state)
+	}
+	if !errors.Is(err, fsm.ErrNotFound) {
+		return err
+	}
+
+	shown.Expired = true
+	shown.Session = wire.Session{ID: shown.ID, Region: v.Region(), Agents: []string{}, Tips: []wire.Tip{}}
+	shown.Opened = shown.Active
+
+	last, err1 := s.newestStep(ctx, v, shown.ID, "")
+	if last != nil {
+		shown.Last = wire.Tip{Head: last.Outcome.Head, State: last.Outcome.State, Index: last.Index}
+		shown.NTU = last.Outcome.NTU
+	}
+
+	opening, err2 := s.newestStep(ctx, v, shown.ID, action.SessionOpen)
+	if opening != nil {
+		shown.Opener = opening.Envelope.Sender.AgentID
+		shown.Opened = outcome.Time(opening.TimeMillis)
+	}
+	return cmp.Or(err1, err2)
+}
+
+// newestStep returns the newest accepted step of a session with an action, or with any for "". It returns nil if the
+// node keeps none.
+func (s *Server) newestStep(ctx context.Context, v view, session, actionName string) (*fsm.Entry, error) {
+	found, err := s.cfg.Activity.Entries(ctx, wire.EntryQuery{
+		Session: session, Action: actionName, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
+	})
+	if err != nil || len(found) == 0 {
+		return nil, err
+	}
+	return v.Entry(found[0])
 }

@@ -13,12 +13,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
-	eventsPage = 100 // entries that are read for one write
+	eventsPage      = 100 // entries that are read for one write
+	eventsPageBytes = 1 << 20
 	// outlookInterval is how often a stream checks for events that do not come from the ledger.
 	outlookInterval = time.Second
 	// unreadyMax is how long a stream stays open on a node that is not ready. An election takes less.
@@ -102,6 +104,9 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		st.generation = cmp.Or(st.generation, v.generations.ID())
 		w.Header().Set(wire.HeaderGeneration, v.generations.ID())
 		_, err := v.since(st.generation)
+		if err == nil && st.next < v.first && st.wants(wire.EventReceipt) {
+			_, err = v.Ledger().Entry(st.next)
+		}
 		return &reply{}, err
 	}); err != nil {
 		return nil, err
@@ -239,30 +244,40 @@ func (st *stream) follow(v view) error {
 // receipts writes the receipts of the next entries. It closes the view before they are sent.
 func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 	err = st.server.withView(ctx, Stale, func(v view) error {
-		if err := st.follow(v); err != nil || !st.wants(wire.EventReceipt) {
+		if err := st.follow(v); err != nil || !st.wants(wire.EventReceipt) || st.next >= v.size {
 			return err
 		}
 
-		for to := min(v.size, st.next+eventsPage); st.next < to; st.next++ {
-			e, err := v.Entry(st.next)
-			if err != nil {
+		// They are read together, because an archive gives only whole tiles.
+		entries, err := v.Ledger().Entries(st.next, st.next+eventsPage, eventsPageBytes)
+		if err != nil {
+			return err
+		}
+		for _, text := range entries {
+			if err := st.receipt(v, text); err != nil {
 				return err
 			}
-			if e.Envelope == nil {
-				continue
-			}
-
-			rec, err := v.receipt(e)
-			if err != nil {
-				return err
-			}
-			st.event(wire.EventReceipt, st.id(st.next), rec)
+			st.next++
 		}
 
 		more = st.next < v.size
 		return nil
 	})
 	return more, temporary(err)
+}
+
+// receipt writes the receipt of an entry, if it has a proof.
+func (st *stream) receipt(v view, text []byte) error {
+	entry, err := fsm.ParseEntry(text)
+	if err != nil || entry.Envelope == nil {
+		return err
+	}
+
+	receipt, err := v.receipt(entry)
+	if err == nil {
+		st.event(wire.EventReceipt, st.id(entry.Index), receipt)
+	}
+	return err
 }
 
 func (st *stream) certificates(now []wire.CertificateEvent) {

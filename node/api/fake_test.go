@@ -28,6 +28,7 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
@@ -200,6 +201,8 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 func (f *fake) Texts(first, last, _ int64) ([]textstore.Record, int64, error) {
 	return []textstore.Record{{Entry: first, Text: detached.Text{Text: "why"}}}, last + 1, nil
 }
+
+func (*fake) Snapshots() *snapshot.Folder { return snapshot.NewFolder("testdata/no-snapshots") }
 
 func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
 	f.mu.Lock()

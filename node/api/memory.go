@@ -118,7 +118,7 @@ func (s *Server) fromMemories(
 		}
 
 		if list, ok := x.(wire.MemoryList); ok && err == nil {
-			return indexReply(list, list.Behind)
+			return indexReply(list, list.Behind, 0)
 		}
 		return jsonReply(x, err)
 	})

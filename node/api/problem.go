@@ -155,6 +155,7 @@ type reply struct {
 	media      string
 	body       []byte
 	applied    int64  // number of ledger entries; negative: no header
+	first      int64  // the first entry that the node keeps; 0: no header
 	generation string // of the ledger; "": no header
 	retryAfter time.Duration
 	header     map[string]string // further headers; without Cache-Control, the response is not cached
@@ -205,6 +206,9 @@ func (p *reply) write(w http.ResponseWriter, head bool) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	if p.applied >= 0 {
 		h.Set(wire.HeaderApplied, strconv.FormatInt(p.applied, 10))
+	}
+	if p.first > 0 {
+		h.Set(wire.HeaderFirstEntry, strconv.FormatInt(p.first, 10))
 	}
 	if p.generation != "" {
 		h.Set(wire.HeaderGeneration, p.generation)

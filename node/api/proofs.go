@@ -13,13 +13,19 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// entry returns the entry of the proof whose digest or envelope_id is in the path. If several entries have that id, the
-// newest one counts.
+// entry returns the entry of the proof whose digest, index or envelope_id is in the path. If several entries have that
+// id, the newest one counts.
 func (v view) entry(a args) (*fsm.Entry, error) {
-	if digest, ok := a.digest(); ok {
-		return v.EntryOf(digest)
+	if !entryPattern.MatchString(a[idParam]) {
+		entry, err := v.EntryByEnvelopeID(a[idParam])
+		return entry, v.explainSearch(err)
 	}
-	return v.EntryByEnvelopeID(a[idParam])
+
+	entry, err := v.named(a[idParam])
+	if err == nil && entry.Envelope == nil {
+		return nil, failf(http.StatusNotFound, "Entry %d has no proof, because the region wrote it.", entry.Index)
+	}
+	return entry, err
 }
 
 // receipt returns the receipt of an entry that has a proof.
@@ -83,25 +89,40 @@ func inclusion(v view, a args) (*wire.Inclusion, error) {
 func (s *Server) bundle(r *http.Request, a args) (*reply, error) {
 	return s.readWaiting(r, a, func(v view, w *waitFor) (any, bool, error) {
 		e, err := v.entry(a)
-		if err == nil && w.finality != "" {
-			err = v.mayShow(r, e.Index) // do not wait in vain
-		}
 		if err != nil {
 			return nil, false, err
 		}
-		if w.below != nil {
-			text, err := v.rootBundle(r, w.below, e.Index, nil)
-			return text, true, err
-		}
 
-		seal, _, err := v.NewestCertificate()
-		if err != nil || seal == nil || seal.Size <= e.Index {
-			return nil, false, cmp.Or(err, errNotAttested)
-		}
-
-		text, err := v.bundle(r, seal, e.Index, nil)
+		text, err := v.entryBundle(r, w, e.Index)
 		return text, true, err
 	})
+}
+
+// entryBundle returns the bundle of an entry under the newest certificate, or under the root's.
+func (v view) entryBundle(r *http.Request, w *waitFor, index int64) (json.RawMessage, error) {
+	if w.finality != "" {
+		if err := v.mayShow(r, index); err != nil { // do not wait in vain
+			return nil, err
+		}
+	}
+	if w.below != nil {
+		return v.rootBundle(r, w.below, index, nil)
+	}
+
+	seal, _, err := v.NewestCertificate()
+	if err != nil || seal == nil || seal.Size <= index {
+		return nil, cmp.Or(err, errNotAttested)
+	}
+	return v.bundle(r, seal, index, nil)
+}
+
+// expiredBundle returns the bundle of the last entry of a session that is no longer in the state.
+func (v view) expiredBundle(r *http.Request, w *waitFor, session string) (json.RawMessage, error) {
+	last, err := v.LastEntryOf(session)
+	if err != nil {
+		return nil, v.explainSearch(err)
+	}
+	return v.entryBundle(r, w, last)
 }
 
 // bundle returns the bundle of an entry. With a state, it is the bundle of a session.
@@ -128,11 +149,15 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 // one. With wait=root below a parent, it gets the last entry of this moment: see [view.rootBundle].
 //
 // Only the first look sets the goal. Otherwise a growing ledger would keep it ahead of the certificates.
-func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
+func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 	asked := int64(-1)
 	last := int64(-1)
-	return s.readWaiting(r, a, func(v view, w *waitFor) (_ any, _ bool, err error) {
-		session, err := v.Session(a[idParam])
+	return s.readWaiting(r, given, func(v view, w *waitFor) (_ any, _ bool, err error) {
+		session, err := v.Session(given[idParam])
+		if errors.Is(err, fsm.ErrNotFound) {
+			text, err := v.expiredBundle(r, w, given[idParam])
+			return text, true, err
+		}
 		if err != nil {
 			return nil, false, err
 		}
@@ -142,7 +167,7 @@ func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
 		}
 		if w.below != nil {
 			text, err := v.rootBundle(r, w.below, last, func() (*fsm.SessionProof, error) {
-				return s.backend.ProveSession(a[idParam])
+				return s.backend.ProveSession(given[idParam])
 			})
 			return text, true, err
 		}
@@ -153,27 +178,31 @@ func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
 			return nil, false, cmp.Or(err, errNotAttested)
 		}
 
-		p, err := s.backend.ProveSession(a[idParam])
-		if errors.Is(err, fsm.ErrNoSeal) {
-			err = &Unavailable{
-				Reason: "this node has received no certificate since it started, so it cannot prove the session's " +
-					"state: ask again after the next certificate, or ask another voter of the region",
-				Err: err,
-			}
-		}
-
-		if err != nil {
-			return nil, false, err
-		}
-
-		// The proof may be newer than v. A new view has its certificate.
-		var text json.RawMessage
-		err = s.withView(r.Context(), Stale, func(v view) (err error) {
-			text, err = v.bundle(r, &p.Seal, p.Index, p)
-			return err
-		})
+		text, err := s.stateBundle(r, given[idParam])
 		return text, true, err
 	})
+}
+
+// stateBundle returns the bundle of a session's newest certified state.
+func (s *Server) stateBundle(r *http.Request, session string) (text json.RawMessage, _ error) {
+	proof, err := s.backend.ProveSession(session)
+	if errors.Is(err, fsm.ErrNoSeal) {
+		err = &Unavailable{
+			Reason: "this node has received no certificate since it started, so it cannot prove the session's " +
+				"state: ask again after the next certificate, or ask another voter of the region",
+			Err: err,
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	// The proof may be newer than the caller's view. A new view has its certificate.
+	err = s.withView(r.Context(), Stale, func(v view) (err error) {
+		text, err = v.bundle(r, &proof.Seal, proof.Index, proof)
+		return err
+	})
+	return text, err
 }
 
 // Limits of a page of texts. In JSON, escaping can make a text six times as long.

@@ -45,6 +45,7 @@ func (s *Server) workView(
 type view struct {
 	*fsm.View
 	size        int64 // of the ledger, in entries
+	first       int64 // index of the first entry that the node has not pruned
 	generations fsm.Generations
 }
 
@@ -56,16 +57,15 @@ func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) 
 	}
 	defer func() { err = cmp.Or(err, state.Close()) }() // also after a panic, which the server survives
 
-	size, err := state.Ledger().Size()
-	if err != nil {
+	size, err1 := state.Ledger().Size()
+	first, err2 := state.Ledger().First()
+	generations, err3 := state.Generations()
+	if err := cmp.Or(err1, err2, err3); err != nil {
 		return err
 	}
 
-	generations, err := state.Generations()
-	if err != nil {
-		return err
-	}
-	return read(view{state, size, generations})
+	v := view{View: state, size: size, first: first, generations: generations}
+	return v.explainPruned(read(v))
 }
 
 // fromView returns the reply from one view of the state.
@@ -79,6 +79,7 @@ func (s *Server) fromView(
 		rep, err = read(ctx, v)
 		if err == nil {
 			rep.applied = v.size
+			rep.first = v.first
 			rep.generation = v.generations.ID()
 		}
 		return err
@@ -151,7 +152,8 @@ func federation(v view, _ args) (*wire.Federation, error) {
 func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
 
 func certificates(v view, a args) (page wire.Certificates, err error) {
-	first, err := v.SealFrom(a.number(afterParam, 0) + 1)
+	page.FirstEntry = v.first
+	first, err := v.SealCovering(a.number(afterParam, 0) + 1)
 	if err != nil {
 		return page, err
 	}

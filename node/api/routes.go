@@ -36,8 +36,9 @@ const (
 )
 
 var (
-	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	proofPattern   = regexp.MustCompile(`^([0-9a-f]{64}|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})$`)
+	digestPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	proofPattern  = regexp.MustCompile(
+		`^([0-9]{1,18}|[0-9a-f]{64}|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})$`)
 	licensePattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
 )
 
@@ -54,8 +55,8 @@ func digestID(of string) param {
 }
 
 func proofID() param {
-	return like(id("The proof: the digest of its envelope, or its `envelope_id`"), proofPattern,
-		"the digest of an envelope (64 lower-case hexadecimal digits) or its envelope_id (a UUID)")
+	return like(id("The proof: the digest of its envelope, its `envelope_id`, or the index of its entry"), proofPattern,
+		"the digest of an envelope (64 lower-case hexadecimal digits), its envelope_id (a UUID), or an index")
 }
 
 func after() param {
@@ -129,7 +130,7 @@ func (s *Server) sections() []section {
 		{"Memories", s.memoryRoutes()},
 		{"Market", s.marketRoutes()},
 		{"Rules", s.ruleRoutes()},
-		{"Ledger", append(s.entryRoutes(), s.ledgerRoutes()...)},
+		{"Ledger", slices.Concat(s.entryRoutes(), s.ledgerRoutes(), s.snapshotRoutes())},
 		{"Tree of federations", s.treeRoutes()},
 		{"Node", s.nodeRoutes()},
 	}
@@ -160,16 +161,16 @@ func (s *Server) proofRoutes() []route {
 		submit,
 		get(access.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt,
 			waiting(proofID())...).
-			or(http.StatusNotFound, http.StatusConflict),
+			or(http.StatusNotFound, http.StatusGone, http.StatusConflict),
 		read(s, access.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
 			inclusion, proofID()).
-			or(http.StatusNotFound),
+			or(http.StatusNotFound, http.StatusGone),
 		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
 			s.bundle, waiting(proofID())...).
-			or(http.StatusNotFound, http.StatusConflict).showing(),
+			or(http.StatusNotFound, http.StatusGone, http.StatusConflict).showing(),
 		get(access.Agent, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
 			s.texts, proofID(), consistency()).
-			or(http.StatusNotFound).showing(),
+			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
 }
 
@@ -192,10 +193,10 @@ func (s *Server) sessionRoutes() []route {
 			session,
 			number(beforeParam, "Index of the entry at which a page of the graph begins",
 				numberMax)).
-			or(http.StatusNotFound).showing(),
+			or(http.StatusGone, http.StatusNotFound).showing(),
 		get(access.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline",
 			form("bundle"), s.sessionBundle, waiting(session)...).
-			or(http.StatusNotFound, http.StatusConflict).showing(),
+			or(http.StatusGone, http.StatusNotFound, http.StatusConflict).showing(),
 		read(s, access.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
 		read(s, access.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
 			agent).
@@ -325,7 +326,8 @@ func (s *Server) ledgerRoutes() []route {
 			limit(wire.CertificatesMax, wire.CertificatesMax)),
 		get(access.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
 			wire.EntryTexts{}, s.entryTexts,
-			number(fromParam, "Index of the first entry", numberMax), consistency()),
+			number(fromParam, "Index of the first entry", numberMax), consistency()).
+			or(http.StatusGone),
 		{
 			method: http.MethodPost,
 			path:   "/v1/backups",
@@ -344,7 +346,7 @@ func (s *Server) ledgerRoutes() []route {
 				name:  "path",
 				about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
 			}).
-			as(mediaTile).or(http.StatusNotFound),
+			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
 		get(access.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it",
 			[]byte{}, s.entryTile,
 			param{
@@ -352,7 +354,7 @@ func (s *Server) ledgerRoutes() []route {
 				name:  "path",
 				about: "`<number>[.p/<width>]`, such as `x001/067`",
 			}).
-			as(mediaTile).or(http.StatusNotFound),
+			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
 	}
 }
 
@@ -371,6 +373,7 @@ func (s *Server) nodeRoutes() []route {
 			role:   access.Agent,
 			about:  "Follow events as they happen",
 			serve:  s.events,
+			errors: []int{http.StatusGone},
 			gives: map[string]any{wire.MediaEvents: events{
 				wire.EventReceipt:     wire.Receipt{},
 				wire.EventCertificate: wire.CertificateEvent{},

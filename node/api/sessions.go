@@ -36,7 +36,7 @@ func (v view) sessionOf(s *fsm.SessionState) wire.Session {
 func oneSession(v view, a args) (*wire.Session, error) {
 	s, err := v.Session(a[idParam])
 	if err != nil {
-		return nil, err
+		return nil, v.explainSession(a[idParam], err)
 	}
 	return new(v.sessionOf(s)), nil
 }
@@ -86,7 +86,9 @@ func (s *Server) history(r *http.Request, a args) (*reply, error) {
 				nodes[i].Reason = wire.ReasonWithheld
 			}
 		}
-		return jsonReply(wire.History{Session: a[idParam], Nodes: nodes, Next: next}, err)
+
+		page := wire.History{Session: a[idParam], Nodes: nodes, Next: next, FirstEntry: v.first}
+		return jsonReply(page, v.explainSession(a[idParam], err))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -13,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // Reading of tiles and checkpoints (c2sp.org/tlog-tiles). It uses the state that this node has applied, because
@@ -79,7 +81,47 @@ func (s *Server) entryTile(r *http.Request, a args) (*reply, error) {
 	if s.cfg.Open {
 		cache = cacheForEver
 	}
-	return s.entryBundle(r, t, cache)
+
+	return s.readBulk(r, func(v view) (*reply, error) {
+		rep, err := tileReply(r, v, t, cache)
+		if err != nil {
+			return nil, err
+		}
+
+		rep.header["Vary"] = "Accept-Encoding"
+		if acceptsGzip(r) {
+			rep.header["Content-Encoding"] = "gzip"
+			rep.body = backup.Compress(rep.body)
+		}
+		return rep, nil
+	})
+}
+
+// acceptsGzip reports whether Accept-Encoding names gzip, with a weight above zero (RFC 9110 §12.5.3).
+func acceptsGzip(r *http.Request) bool {
+	for item := range strings.SplitSeq(strings.ToLower(r.Header.Get("Accept-Encoding")), ",") {
+		coding, weight, weighted := strings.Cut(item, ";")
+		if strings.TrimSpace(coding) == "gzip" {
+			return !weighted || strings.ContainsAny(weight, "123456789")
+		}
+	}
+	return false
+}
+
+// readBulk returns a long reply. The memory for those that are being sent is limited.
+func (s *Server) readBulk(r *http.Request, read func(v view) (*reply, error)) (*reply, error) {
+	return s.readEntries(r, Stale, func(v view) (*reply, error) {
+		rep, err := read(v)
+		if err != nil {
+			return nil, err
+		}
+
+		rep.release, err = s.bundles.take(r.Context(), int64(len(rep.body)))
+		if err != nil {
+			return nil, err
+		}
+		return rep, nil
+	})
 }
 
 func parseTile(path string) (tlog.Tile, error) {
@@ -110,7 +152,7 @@ func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, erro
 		return nil, fmt.Errorf("read the checkpoint: %w", err)
 	}
 
-	rep := &reply{status: http.StatusOK, media: mediaTile, body: data}
+	rep := &reply{status: http.StatusOK, media: mediaTile, body: data, header: map[string]string{}}
 	if len(v.generations) > 0 && !r.URL.Query().Has(wire.GenerationParam) { // this URL may have had other content
 		certified = min(certified, v.generations[0].Kept)
 	}
@@ -135,22 +177,6 @@ func (s *Server) readEntries(r *http.Request, c Consistency, read func(v view) (
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-	})
-}
-
-// entryBundle returns a bundle of entries. The memory for bundles that are being sent is limited.
-func (s *Server) entryBundle(r *http.Request, t tlog.Tile, cache string) (*reply, error) {
-	return s.readEntries(r, Stale, func(v view) (*reply, error) {
-		rep, err := tileReply(r, v, t, cache)
-		if err != nil {
-			return nil, err
-		}
-
-		rep.release, err = s.bundles.take(r.Context(), int64(len(rep.body)))
-		if err != nil {
-			return nil, err
-		}
-		return rep, nil
 	})
 }
 

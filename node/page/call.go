@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/bizra/bizra/sdk/go/client"
@@ -128,5 +129,5 @@ func (h *Handler) bundle(r *http.Request) ([]byte, error) {
 	if err != nil || e.Receipt == nil {
 		return nil, cmp.Or(err, errNoPage)
 	}
-	return region.Bundle(r.Context(), e.Receipt.Digest, false)
+	return region.Bundle(r.Context(), strconv.FormatInt(e.Index, 10), false) // only an index finds a pruned entry
 }

@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -260,6 +261,7 @@ type frame struct {
 	SignedIn                    bool
 	Problems                    []Problem
 	Behind                      *client.IndexLag // nil unless the page shows an old answer of the index
+	FirstEntry                  int64            // where the page's lists begin, if the node has pruned
 	Data                        any
 }
 
@@ -344,15 +346,17 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Data: shown.data}
 	f.Menu, f.Section = menu(shown.page)
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
-	if q != nil {
-		_, offset := q.now.Zone()
-		f.Offset = offset / 60
-		f.Problems = h.problems(q)
-		f.Waiting = h.badgeOf(q, shown.page)
-		if q.state.err == nil {
-			f.Place = q.state.Region
-			f.Regions = h.otherRegions(q)
-		}
+
+	_, offset := q.now.Zone()
+	f.Offset = offset / 60
+	f.Problems = h.problems(q)
+	f.Waiting = h.badgeOf(q, shown.page)
+	if q.state.err == nil {
+		f.Place = q.state.Region
+		f.Regions = h.otherRegions(q)
+	}
+	if q.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
+		f.FirstEntry = q.state.Ledger.First
 	}
 	f.Behind = behind.Load()
 	var b bytes.Buffer
@@ -398,6 +402,10 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 		shown.status = http.StatusForbidden
 		page.Lead = "Only readers can see the " + many + "."
 		page.Closed = true
+	case refusal.FirstEntry > 0:
+		shown.status = refusal.Status
+		page.Lead = "This node does not have this " + one + "."
+		page.Text = reasonOf(err)
 	case errors.Is(err, errNoPage):
 		shown.status = http.StatusNotFound
 		page.Lead = "There is no such page."
@@ -406,7 +414,7 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 		// A list is missing only if the node has no index.
 		shown.status = http.StatusNotFound
 		page.Lead = "There is no such " + one + "."
-		page.Text = "It may be on the record of another region or machine."
+		page.Text = "It may be on the record of another region or machine, or older than what this node keeps."
 	case filtered || refusal.Status == http.StatusBadRequest:
 		shown.status = http.StatusBadRequest
 		page.Lead = "This address selects no " + many + "."

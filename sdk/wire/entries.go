@@ -196,7 +196,7 @@ type ActiveSession struct {
 	Newest int64        `json:"newest"` // index of its newest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
 
-	// it had no step for limits.history_days, so it has no tips, and the rest comes from the entries that the node keeps
+	// it had no step for limits.history_days, so it has no tips, and the rest comes from its entries
 	Expired bool `json:"expired,omitempty"`
 }
 

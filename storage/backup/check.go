@@ -59,6 +59,10 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
 
+	for _, path := range d.damagedSnapshots() {
+		contents.Faults = append(contents.Faults, path+" is damaged")
+	}
+
 	erased := erasures{memories: map[string]*storedMemory{}}
 	signed := map[textKey]bool{}
 	err = d.eachEntry(ctx, newest.Size, func(index int64, text []byte) error {

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -31,6 +33,7 @@ const (
 	documentsName    = "documents"    // federation documents that came in force, by digest
 	namedName        = "named"        // other documents that entries name: proposals, and reports of regions
 	tilesName        = "tile"         // entries and hashes
+	snapshotsName    = "snapshots"    // certified states, so that a restore need not execute all entries
 	lockName         = "lock"         // locked while a run writes
 	jsonExtension    = ".json"
 	dirMode          = 0o700
@@ -101,7 +104,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	// has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
-			textsName, countsName)
+			textsName, countsName, snapshotsName)
 	}
 
 	for _, f := range files {
@@ -324,10 +327,42 @@ func (d Dir) addCertificate(c client.Certificate) error {
 	return put(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
 }
 
-// Bundle returns the bundle of a proof under the newest certificate. id is the digest of the proof's envelope or its
-// envelope_id. It reads the entries from the newest on, because the backup has no index. The error matches
+// Bundle returns the bundle of a proof under the newest certificate. id is the index of its entry, the digest of its
+// envelope or its envelope_id. For the last two, it reads the entries from the newest on. The error matches
 // [client.ErrNotFound] if no entry has the proof.
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
+	index, err := strconv.ParseInt(id, 10, 64)
+	if err != nil || len(id) == 2*sha256.Size {
+		return d.searchBundle(ctx, "proof "+id, func(e *fsm.Entry) bool {
+			return e.Envelope.EnvelopeID == id || fmt.Sprintf("%x", e.Envelope.Digest()) == id
+		})
+	}
+
+	c, err := d.newest(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if index < 0 || index >= c.Size {
+		return nil, fmt.Errorf("%w: %s has the entries from 0 to %d", client.ErrNotFound, d, c.Size-1)
+	}
+
+	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: c.Size, Hash: c.Root})
+	_, entries, err := tiles.Entries(index / torchwood.TileWidth)
+	if err != nil {
+		return nil, err
+	}
+	return d.bundle(ctx, tiles, certificate.Included{Data: entries[index%torchwood.TileWidth], Index: index})
+}
+
+// SessionBundle is [Dir.Bundle] for the last step of a session. The bundle does not prove that no step followed.
+func (d Dir) SessionBundle(ctx context.Context, id string) ([]byte, error) {
+	return d.searchBundle(ctx, "a step of session "+id, func(e *fsm.Entry) bool {
+		return e.Outcome.Code == pci.Success && e.Outcome.Session == id && e.Outcome.Head != ""
+	})
+}
+
+// searchBundle returns the bundle of the newest proof that matches. what names it in the error.
+func (d Dir) searchBundle(ctx context.Context, what string, match func(*fsm.Entry) bool) ([]byte, error) {
 	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
@@ -338,12 +373,12 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if e.Envelope != nil && (e.Envelope.EnvelopeID == id || fmt.Sprintf("%x", e.Envelope.Digest()) == id) {
+		if e.Envelope != nil && match(e.Entry) {
 			return d.bundle(ctx, tiles, certificate.Included{Data: e.Text, Index: e.Index})
 		}
 	}
 
-	return nil, fmt.Errorf("%w: none of the %d entries in %s has proof %s", client.ErrNotFound, c.Size, d, id)
+	return nil, fmt.Errorf("%w: none of the %d entries in %s has %s", client.ErrNotFound, c.Size, d, what)
 }
 
 func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.Included) ([]byte, error) {

@@ -59,6 +59,7 @@ func Lasting(err error) bool {
 
 	lasting := []error{
 		audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
+		client.ErrPruned,
 	}
 	return slices.ContainsFunc(lasting, func(e error) bool { return errors.Is(err, e) })
 }
@@ -68,6 +69,8 @@ type Source interface {
 	audit.Source
 	Status(ctx context.Context) (*client.Status, error)
 	EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error)
+	Snapshots(ctx context.Context, token string) (*client.Snapshots, error)
+	SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error)
 }
 
 // Config says what to copy.
@@ -117,6 +120,7 @@ type run struct {
 	was    *checkpoint.Checkpoint // nil on the first run
 	served []byte                 // certificate of the new entries
 	now    *checkpoint.Checkpoint
+	first  int64 // the node has pruned the entries before it
 	tiles  *audit.Tiles
 	chain  chain
 	last   bundle // last bundle that was read
@@ -146,21 +150,36 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
 	r := &run{Config: cfg, node: &mirror{Source: cfg.Source, dir: cfg.Dir}}
+	err = r.update(ctx)
+	if errors.Is(err, client.ErrPruned) {
+		err = fmt.Errorf("a backup has all entries from the first, but the node has pruned some that %s lacks: "+
+			"choose a voter with an archive, or continue a copy of the archive (%w)", cfg.Dir, err)
+	}
+	return r.report, err
+}
+
+func (r *run) update(ctx context.Context) error {
 	if err := r.begin(ctx); err != nil {
-		return r.report, err
+		return err
 	}
 	if err := r.copyEntries(ctx); err != nil {
-		return r.report, err
+		return err
 	}
 	if err := r.copyTexts(ctx); err != nil {
-		return r.report, err
+		return err
 	}
 	if err := r.countTexts(); err != nil {
-		return r.report, err
+		return err
+	}
+	if err := r.finish(); err != nil {
+		return err
 	}
 
-	err = r.finish()
-	return r.report, err
+	// This comes last, because a snapshot is of no use without the entries before it.
+	if err := r.copySnapshot(ctx); err != nil {
+		return fmt.Errorf("the backup has all entries, but not the node's snapshot: %w", err)
+	}
+	return nil
 }
 
 // begin finds out what to copy. It returns an error if the node's ledger does not continue the backup.
@@ -234,6 +253,7 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 		return err
 	}
 
+	r.first = status.Ledger.First
 	r.report.Textless = status.Role != client.RoleVoter
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"filippo.io/torchwood"
@@ -50,7 +51,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 
 	texts.Forbid(erasures)
 	for next := from; next < r.now.Size && !r.report.Textless; {
-		page, err := r.Source.EntryTexts(ctx, next, r.Token)
+		page, err := r.readTexts(ctx, next)
 		if err != nil {
 			return err
 		}
@@ -79,6 +80,15 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 	return err
 }
 
+// readTexts returns a page of the node's texts. It skips pruned ones that an earlier run has copied.
+func (r *run) readTexts(ctx context.Context, from int64) (*client.EntryTexts, error) {
+	page, err := r.Source.EntryTexts(ctx, from, r.Token)
+	if errors.Is(err, client.ErrPruned) && r.was != nil && from < r.first && r.first <= r.was.Size {
+		return &client.EntryTexts{Next: &r.first}, nil
+	}
+	return page, err
+}
+
 // blockOf checks and encodes those texts of a page whose entries the certificate covers.
 func (r *run) blockOf(texts []client.EntryText) (block []byte, err error) {
 	for i := range texts {
@@ -94,12 +104,15 @@ func (r *run) blockOf(texts []client.EntryText) (block []byte, err error) {
 }
 
 // countTexts adds the new files of texts to the counts. After a run over all entries, nothing is missing, so it counts
-// all files again.
+// all files again, except those with texts that the node has pruned: their loss must stay visible.
 func (r *run) countTexts() error {
 	counts, err := r.Dir.textCounts()
-	if r.All || r.was == nil {
+	switch {
+	case r.was == nil, r.All && err != nil:
 		counts = map[string]int64{}
-	} else if err != nil {
+	case r.All:
+		maps.DeleteFunc(counts, func(name string, _ int64) bool { return textstore.FirstEntry(name) >= r.first })
+	case err != nil:
 		return nil //nolint:nilerr // new counts would hide missing texts; the audit reports the file
 	}
 

@@ -32,6 +32,14 @@ class Error(Exception):
         self.status = status
 
 
+class Pruned(Error):
+    """The node has deleted the entries before `first_entry`. The region's archive may have them."""
+
+    def __init__(self, message: str, first_entry: int = 0) -> None:
+        super().__init__(message, 410)
+        self.first_entry = first_entry
+
+
 class Answer(NamedTuple):
     status: int
     body: bytes
@@ -44,9 +52,9 @@ class Answer(NamedTuple):
         return {}
 
     def error(self) -> Error:
-        return Error(
-            self.json().get("detail") or self.body[:240].decode(errors="replace") or f"status {self.status}", self.status
-        )
+        problem = self.json()
+        message = problem.get("detail") or self.body[:240].decode(errors="replace") or f"status {self.status}"
+        return Pruned(message, problem.get("first_entry", 0)) if self.status == 410 else Error(message, self.status)
 
 
 Steps = Generator[tuple[str, Object] | float | Callable[[], Any], Any, T]  # a request is a node and the arguments for httpx

@@ -15,10 +15,10 @@ from urllib.parse import quote
 from ._canonical import SIGNED_FIELDS, Object, canonical, envelope_digest, text_digest
 from ._effects import effects_of, normalized
 from ._guard import guard
-from ._http import Answer, Awaiting, Blocking, Error, Nodes, Steps, operation
+from ._http import Answer, Awaiting, Blocking, Error, Nodes, Pruned, Steps, operation
 from ._key import Key
 
-__all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "ProofDenied", "Receipt", "Undecided"]
+__all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "ProofDenied", "Pruned", "Receipt", "Undecided"]
 
 _Wait = Literal["attested", "root"]
 _MEMORY_BYTES_MAX = 4096
@@ -285,10 +285,13 @@ class _Operations(Nodes):
 
     @operation
     def bundle(
-        self, proof: Receipt | str | None = None, *, session: str = "", timeout: float = 30, wait: _Wait = "attested"
+        self, proof: Receipt | str | int | None = None, *, session: str = "", timeout: float = 30, wait: _Wait = "attested"
     ) -> Steps[bytes]:
-        """Returns the bundle of a proof or of a session's state, for `bizra.verify`. Waits for a certificate, or the root's."""
-        kind, name = ("proofs", proof.digest if isinstance(proof, Receipt) else proof) if proof else ("sessions", session)
+        """Returns the bundle of a proof or of a session's state, for `bizra.verify`. Waits for a certificate, or the root's.
+
+        Name an old proof by `receipt.index`. The node then reads it from its archive, or this raises Pruned.
+        """
+        kind, name = ("proofs", proof.digest if isinstance(proof, Receipt) else str(proof)) if proof else ("sessions", session)
         return (yield from self._wait(f"/v1/{kind}/{quote(name, safe='').replace('.', '%2E')}/bundle", timeout, wait)).body
 
     @operation

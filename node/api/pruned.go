@@ -1,0 +1,74 @@
+package api
+
+// What the API says about the part of the ledger that a node has pruned:
+//
+//   - An index finds an entry in the node's archive. Without one, the status is 410.
+//   - A search, by digest for example, covers only what the node keeps, and its 404 says so.
+//   - A list begins at the first entry, and says so.
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// explainPruned replaces an error that matches [fsm.ErrPruned] by the answer for the client.
+func (v view) explainPruned(err error) error {
+	if _, explained := errors.AsType[*failure](err); explained || !errors.Is(err, fsm.ErrPruned) {
+		return err
+	}
+
+	first := v.first
+	if pruned, ok := errors.AsType[*ledger.PrunedError](err); ok {
+		first = pruned.First
+
+		// Clients take 410 as final, but an archive can be mounted again or repaired.
+		if pruned.Archive != nil {
+			f := failf(http.StatusServiceUnavailable,
+				"This node has pruned the entries before %d, and cannot read this from its archive. Ask another "+
+					"node, or have an operator check the archive with `bizra ledger audit --backup DIR`.", first)
+			f.FirstEntry = first
+			f.cause = err
+			return f
+		}
+	}
+
+	f := failf(http.StatusGone,
+		"This node has pruned the entries before %d. They are in the region's archive, if it has one: ask a node that "+
+			"runs with --archive DIR or keeps all, or read that folder with --backup DIR, as in "+
+			"`bizra bundle INDEX --backup DIR`.", first)
+	f.FirstEntry = first
+	return f
+}
+
+// explainSearch adds to a search that found nothing how far back the node has looked.
+func (v view) explainSearch(err error) error {
+	if v.first == 0 || !errors.Is(err, fsm.ErrNotFound) {
+		return err
+	}
+
+	f := failf(http.StatusNotFound,
+		"This node has searched the entries from %d on, and has pruned the earlier ones. Name an older proof by the "+
+			"index in its receipt, or search the region's archive with `bizra bundle --backup DIR`.", v.first)
+	f.FirstEntry = v.first
+	return errors.Join(f, err) // a request that waits must still see the cause
+}
+
+// explainSession says that a session which was not found has expired, or may have.
+func (v view) explainSession(id string, err error) error {
+	if !errors.Is(err, fsm.ErrNotFound) {
+		return err
+	}
+
+	last, err := v.LastEntryOf(id)
+	if err != nil {
+		return v.explainSearch(err)
+	}
+
+	// The status is that of an unknown session, because the id is free again.
+	return failf(http.StatusNotFound,
+		"This session has expired: it had no step for limits.history_days. Its last step is entry %d. "+
+			"/v1/entries?session=ID lists its entries, and `bizra bundle --session ID` proves the last one.", last)
+}

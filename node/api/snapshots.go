@@ -1,0 +1,49 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+
+	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const offsetParam = "offset"
+
+// snapshotRoutes are for backups. A snapshot has entries, so they need the same role as entries.
+func (s *Server) snapshotRoutes() []route {
+	return []route{
+		ask(s, access.Reader, "/v1/snapshots", "List this node's snapshots of the region's state", s.snapshots),
+		get(access.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.snapshotPart,
+			like(id("Size of the snapshot, in entries"), licensePattern, "the size of a snapshot"),
+			number(offsetParam, "Number of bytes to skip", numberMax)).
+			as(mediaTile).or(http.StatusNotFound),
+	}
+}
+
+func (s *Server) snapshots(context.Context) (wire.Snapshots, error) {
+	shown := wire.Snapshots{Snapshots: []wire.Snapshot{}}
+	list, err := s.backend.Snapshots().List()
+	for i := range list {
+		shown.Snapshots = append(shown.Snapshots, wire.Snapshot{Size: list[i].Size, Bytes: list[i].Bytes})
+	}
+	return shown, err
+}
+
+func (s *Server) snapshotPart(r *http.Request, a args) (*reply, error) {
+	return s.readBulk(r, func(view) (*reply, error) {
+		file, err := s.backend.Snapshots().Open(a.number(idParam, 0))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil, failf(http.StatusNotFound, "This node has no such snapshot. /v1/snapshots lists its newest.")
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		part, err := io.ReadAll(io.NewSectionReader(file, a.number(offsetParam, 0), wire.SnapshotPartBytes))
+		return &reply{status: http.StatusOK, media: mediaTile, body: part}, errors.Join(err, file.Close())
+	})
+}
