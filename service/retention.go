@@ -2,10 +2,13 @@ package service
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
 )
 
 const trimInterval = time.Hour
@@ -23,12 +26,17 @@ func (s *Service) keep() retention.Keep {
 	return keep
 }
 
-// trimIndex deletes the old calls of a team's laptop, which has no ledger that could say where to cut.
-func (s *Service) trimIndex(ctx context.Context, days int) error {
+// trim deletes the old records that no voter prunes. On a team's laptop, these include the calls in the index.
+func (s *Service) trim(ctx context.Context, days int, hasTeam bool) error {
 	for {
-		if err := s.index.KeepDays(ctx, days); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("cannot delete old calls from the index", "error", err)
+		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)
+		if hasTeam {
+			err = errors.Join(err, s.index.KeepDays(ctx, days))
 		}
+		if err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("cannot delete old calls", "error", err)
+		}
+
 		if err := periodic.Sleep(ctx, trimInterval); err != nil {
 			return err
 		}

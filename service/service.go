@@ -162,13 +162,13 @@ func (s *Service) startLedger(ctx context.Context) error {
 	if err := errors.Join(err, team.CheckSigned(s.cfg.Dir)); err != nil {
 		return err
 	}
+
+	if keep := s.keep(); keep > 0 {
+		s.run(func(ctx context.Context) error { return s.trim(ctx, int(keep), t != nil) })
+	}
 	if t == nil {
 		s.region = userdir.LocalRegion
 		return s.startVoter(ctx)
-	}
-
-	if keep := s.keep(); keep > 0 {
-		s.run(func(ctx context.Context) error { return s.trimIndex(ctx, int(keep)) })
 	}
 
 	s.region = t.Region

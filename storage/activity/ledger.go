@@ -70,7 +70,7 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 		var err error
 		next, more, err = x.readOn(ctx, l, next)
 		if x.missed > 0 && x.unsent.Load() {
-			failed(fmt.Errorf("the receiver of logs does not get the calls of %d entries, which this node has skipped: "+
+			failed(fmt.Errorf("the receiver of logs misses the calls of %d entries, which this node has skipped: "+
 				"they are in the archive: %w", x.missed, fsm.ErrPruned))
 		}
 		x.missed = 0

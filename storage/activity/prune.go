@@ -133,10 +133,10 @@ func (x *Index) deleteCalls(ctx context.Context, condition string, args ...any) 
 
 // deleteBelow deletes the rows in which the first column of the primary key is below a value.
 func (x *Index) deleteBelow(ctx context.Context, table, column string, value int64) error {
+	findLast := fmt.Sprintf(`SELECT %s FROM %s WHERE %[1]s < ? ORDER BY 1 LIMIT 1 OFFSET ?`, column, table)
 	return x.inBatches(ctx, func(w *Writer) bool {
 		last := value - 1
-		more := w.one(&last, fmt.Sprintf(`SELECT %s FROM %s WHERE %[1]s < ? ORDER BY 1 LIMIT 1 OFFSET ?`, column, table),
-			value, rowsAtATime)
+		more := w.one(&last, findLast, value, rowsAtATime)
 
 		w.exec(fmt.Sprintf(`DELETE FROM %s WHERE %s <= ?`, table, column), last)
 		return more

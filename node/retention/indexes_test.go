@@ -1,0 +1,231 @@
+package retention_test
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// textVoter keeps two days, and gets proofs with texts.
+type textVoter struct {
+	voter
+	client *client.Client
+}
+
+func startTextVoter(t *testing.T) textVoter {
+	t.Helper()
+	v := startVoter(t, func(cfg *node.Config) {
+		keeps(2, retention.NoArchive)(cfg)
+
+		// Texts stay while Raft's log names them. A real day has more entries than that log.
+		cfg.Raft.SnapshotEntries = 4
+		cfg.Raft.TrailingEntries = 4
+	})
+
+	c, err := client.New(client.Config{URLs: []string{v.URL}})
+	v.must(err)
+	t.Cleanup(c.Close)
+	return textVoter{v, c}
+}
+
+func (v textVoter) accept(submissions ...[]byte) (receipts []*client.Receipt) {
+	v.t.Helper()
+	results, err := v.client.SubmitAll(v.t.Context(), submissions)
+	v.must(err)
+
+	for _, result := range results {
+		if result.Receipt == nil || result.Receipt.Err() != nil {
+			v.t.Fatalf("a proof was not accepted: %+v, %+v", result, result.Receipt)
+		}
+		receipts = append(receipts, result.Receipt)
+	}
+	return receipts
+}
+
+func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...detached.Text) string {
+	v.t.Helper()
+	data["region"] = "a"
+	return v.accept(detached.Join(sender.Sign(name, data, "").Canonical(), texts))[0].Digest
+}
+
+func (v textVoter) detach(words string) (detached.Text, map[string]any) {
+	text := detached.Text{Text: words}
+	digest, err := text.Digest()
+	v.must(err)
+	return text, digest.Fields()
+}
+
+func (v textVoter) remember(agent *fsmtest.Sender, words string) (id string) {
+	v.t.Helper()
+	text, digest := v.detach(words)
+	return v.do(agent, action.MemoryStore, map[string]any{"scope": "person", "text": digest}, text)
+}
+
+// call makes calls with a text, each in a session of its own.
+func (v textVoter) call(count int, words string) {
+	v.t.Helper()
+	agent := v.Agent()
+	proofs := make([][]byte, count)
+	for i := range proofs {
+		data := map[string]any{"region": "a", "session": fmt.Sprint(agent.AgentID, "-", i)}
+		proofs[i] = agent.Sign(action.SessionOpen, data, "").Canonical()
+	}
+
+	text, digest := v.detach(words)
+	for i, opened := range v.accept(proofs...) {
+		data := fsmtest.Transition(opened.Session, "computing", "via", []any{"active"}, "effects", []any{},
+			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "notes": digest})
+		step := agent.Sign(action.SessionTransition, data, opened.Head)
+		proofs[i] = detached.Join(step.Canonical(), []detached.Text{text})
+	}
+	v.accept(proofs...)
+}
+
+// sizes returns the bytes below each name in the home, and under "" their sum.
+func (v textVoter) sizes() map[string]int64 {
+	v.t.Helper()
+	v.must(v.Down()) // so that no file is half packed or cut
+
+	sizes := map[string]int64{}
+	v.must(fs.WalkDir(os.DirFS(v.Home()), ".", func(path string, file fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := file.Info()
+		if err == nil {
+			top, _, _ := strings.Cut(path, "/")
+			sizes[top] += info.Size()
+			sizes[""] += info.Size()
+		}
+		return err
+	}))
+
+	v.must(v.Up(v.t.Context()))
+	return sizes
+}
+
+func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
+	v := startTextVoter(t)
+	v.remember(v.Agent(), "a fact that outlives all periods")
+
+	// A period has the two days of history, today, and the day of the older snapshot.
+	const period, calls = 4, 60
+	var second map[string]int64
+	for day := 1; day <= 5*period; day++ {
+		v.pass(tile/2 - 2*calls)
+		for range 4 {
+			v.call(calls/4, strings.Repeat("some words ", 400))
+		}
+
+		check.Eventually(t, check.Patience, "a search finds the day's calls", func() bool {
+			found, err := v.client.Calls("").List(t.Context(), client.ActivityQuery{Text: "make part*", Limit: calls})
+			return err == nil && found.Behind == nil && len(found.Calls) == calls
+		})
+		if day == 2*period {
+			second = v.sizes()
+		}
+	}
+
+	fifth := v.sizes()
+	t.Logf("after the second period: %v\nafter the fifth: %v", second, fifth)
+	for _, part := range []string{"", "texts", home.FileActivity} {
+		if second[part] == 0 || fifth[part] > second[part]*11/10 {
+			t.Errorf("home/%s grew from %d to %d bytes, want at most 10 %%", part, second[part], fifth[part])
+		}
+	}
+}
+
+func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
+	v := startTextVoter(t)
+	ctx := t.Context()
+	fed := &fsmtest.Federation{Document: v.Document}
+	operator := fed.Keyholder(v.Operator, v.Clock.Wall().UnixMilli())
+	operator.AgentID = client.Operator(v.Operator).AgentID
+	ada, revoked, erased := v.Agent(), v.Agent(), v.Agent()
+
+	v.remember(ada, "fact that lasts")
+	v.remember(revoked, "fact of a revoked author")
+	v.remember(erased, "fact that was erased")
+	v.do(ada, action.MemoryForget, map[string]any{"memory": v.remember(ada, "fact that was forgotten")})
+	v.do(operator, action.AgentRevoke, map[string]any{"agent_id": revoked.AgentID})
+	v.do(operator, action.TextErase, map[string]any{"agent_id": erased.AgentID})
+	v.do(operator, action.ApprovalGrant,
+		map[string]any{"agent_id": ada.AgentID, "call": strings.Repeat("ab", 32), "rule": "uncommitted-work"})
+	v.call(1, "the text of a step")
+
+	next := fed.Next(func(*federation.Document) {})
+	adoption := operator.Sign(action.FederationAdopt, next.Adopts(), "")
+	adopted, err := v.client.Adopt(ctx, next.Document.Canonical(), adoption.Canonical())
+	v.must(err)
+	v.must(adopted.Err())
+
+	v.pass(tile)
+	v.pass(slices.Repeat([]int{1}, 19)...)
+	v.expect("after 20 days", tile, "")
+
+	v.must(v.Down())
+	if old, _ := filepath.Glob(filepath.Join(v.Home(), "texts", "00000001*")); len(old) > 0 {
+		t.Fatalf("%s is left, want the first texts pruned", old)
+	}
+	v.must(errors.Join(
+		os.Remove(filepath.Join(v.Home(), home.FileActivity)), os.Remove(filepath.Join(v.Home(), home.FileMemory))))
+	v.must(v.Up(ctx))
+
+	var memories []client.Memory
+	check.Eventually(t, check.Patience, "the index of memories is rebuilt", func() bool {
+		memories, err = v.client.Recall(ctx, client.MemoryQuery{Query: "fact"}, nil)
+		return err != nil || len(memories) > 0
+	})
+	if err != nil || len(memories) != 1 || memories[0].Text != "fact that lasts" {
+		t.Errorf("the memories are %+v (%v), want only the one that lasts", memories, err)
+	}
+
+	standing, err := v.client.Approvals(ctx, ada.AgentID)
+	if err != nil || len(standing.Approvals) != 1 || standing.Approvals[0].Rule != "uncommitted-work" {
+		t.Errorf("the approvals are %+v (%v), want the standing one", standing, err)
+	}
+
+	bundle, err := v.client.Bundle(ctx, fmt.Sprint(tile), true)
+	v.must(err)
+	if found := certificate.VerifyBundle(bundle, v.Document); !found.Valid() {
+		t.Errorf("the first document does not verify a bundle: %+v", found)
+	}
+	if version := v.joinLaptop().Document.Version; version != next.Document.Version {
+		t.Errorf("a new laptop has document %d, want %d", version, next.Document.Version)
+	}
+}
+
+// joinLaptop uses a line that names the first document.
+func (v textVoter) joinLaptop() *enroll.Admission {
+	v.t.Helper()
+	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Laptop})
+	v.must(err)
+
+	key := fsmtest.Key("laptop")
+	host, err := login.NewHost(key, "test")
+	v.must(err)
+	defer host.Close()
+
+	admission, err := enroll.Redeem(v.t.Context(), host, line, enroll.Newcomer{Key: key})
+	v.must(err)
+	return admission
+}
