@@ -57,6 +57,7 @@ type streamLayer struct {
 	offered   chan *conn
 	closed    chan struct{}
 	receiving atomic.Int32 // number of snapshots that are being received
+	sending   atomic.Int32 // number of snapshots that are being sent
 	underWay  atomic.Int64 // bytes of Raft entries that were sent to the peer, and are not answered yet
 
 	handlers sync.WaitGroup // of incoming streams, until they are closed
@@ -212,6 +213,11 @@ func (c *conn) extended(deadline time.Time) time.Time {
 }
 
 func (c *conn) Write(b []byte) (int, error) {
+	if c.layer.sending.Load() > 0 {
+		stalled := time.AfterFunc(snapshotStallMax, func() { abort(c.Conn) })
+		defer stalled.Stop()
+	}
+
 	c.unanswered.Store(0)
 	return c.Conn.Write(b)
 }

@@ -145,6 +145,15 @@ type outgoingSnapshot struct {
 	once  sync.Once
 }
 
+// Read removes the copy at its end. The receiver may verify it for hours, and it keeps pruned files on the disk.
+func (o *outgoingSnapshot) Read(b []byte) (int, error) {
+	n, err := o.packer.Read(b)
+	if errors.Is(err, io.EOF) {
+		_ = os.RemoveAll(o.dir) // Close tries again, and reports the error
+	}
+	return n, err
+}
+
 func (o *outgoingSnapshot) Close() error {
 	err := o.packer.Close()
 	o.once.Do(func() {

@@ -27,6 +27,9 @@ const (
 	// has to write, sync and verify the snapshot, and a timeout would make it start again. If the receiver is gone,
 	// the connection breaks.
 	snapshotBytesPerTimeout = 4 << 10
+	// snapshotStallMax is how long a receiver may take no data of a snapshot. Meanwhile the sender's copy keeps pruned
+	// files on the disk.
+	snapshotStallMax = 5 * time.Minute
 )
 
 // errRefused is sent to a refused peer. The reason is only in this node's log.
@@ -316,7 +319,15 @@ func (t *transport) InstallSnapshot(
 	resp *raft.InstallSnapshotResponse,
 	body io.Reader,
 ) error {
-	err := t.call(id, func(n *raft.NetworkTransport) error { return n.InstallSnapshot(id, target, args, resp, body) })
+	to, err := t.remote(id)
+	if err != nil {
+		return err
+	}
+
+	to.layer.sending.Add(1)
+	defer to.layer.sending.Add(-1)
+
+	err = to.trans.InstallSnapshot(id, target, args, resp, body)
 	if err == nil && resp.Success {
 		t.cfg.Progress.installed(id, args.LastLogIndex)
 	}
