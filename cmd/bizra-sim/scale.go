@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/sim/scale"
 )
@@ -21,6 +22,7 @@ type scaleSettings struct {
 	devices   float64
 	parts     []string
 	data, add string
+	keep      string
 }
 
 func newScaleCommand() *cobra.Command {
@@ -37,6 +39,7 @@ not seen.
 --measure takes some minutes.`,
 		Example: `  bizra-sim scale --nodes 8e9
   bizra-sim scale --nodes 5e6 --proofs 200 --html scale.html
+  bizra-sim scale --keep 2d
   bizra-sim scale --measure leaf,root
   bizra-sim --scenario tree --json > tree.json && bizra-sim scale --add tree.json`,
 		Args: noArguments,
@@ -48,6 +51,8 @@ not seen.
 	f.Int64Var(&opts.assumed.ProofsPerDay, "proofs", defaults.ProofsPerDay, "proofs that a device sends in a day")
 	f.Int64Var(&opts.assumed.LeafDevices, "leaf", defaults.LeafDevices, "devices in a full leaf")
 	f.Int64Var(&opts.assumed.Children, "children", defaults.Children, "children of a full parent")
+	f.StringVar(&opts.keep, "keep", retention.Keep(defaults.KeepDays).String(),
+		"`days` for which voters keep entries, such as 90d, or all")
 	f.BoolVar(&opts.json, "json", false, "print JSON")
 	f.StringVar(&opts.html, "html", "", "write a page with plots to this `file`")
 	f.StringVar(&opts.data, "data", "", "use the runs in this `file` instead of the built-in ones")
@@ -64,7 +69,11 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 		s.parts = parts
 	}
 
+	keep, err := retention.ParseKeep(s.keep)
+	assumed.KeepDays = int64(max(keep, 0))
 	switch {
+	case err != nil:
+		return usagef("--keep %s: %v", s.keep, err)
 	case math.IsNaN(s.devices) || s.devices < 1 || s.devices > scale.DevicesMax:
 		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
 	case min(assumed.ProofsPerDay, assumed.LeafDevices) < 1 || max(assumed.ProofsPerDay, assumed.LeafDevices) > 1e7:

@@ -16,7 +16,8 @@ type Scale struct {
 	Assumptions Assumptions  `json:"assumptions"`
 	Levels      []ScaleLevel `json:"levels"` // from the leaves up
 	Runs        []Compared   `json:"runs"`
-	Note        string       `json:"note"` // what the figures include
+	Note        string       `json:"note"`      // what the figures include
+	DiskNote    string       `json:"disk_note"` // the same for stores and archives, and their totals
 	// Curve has the levels for growing numbers of devices.
 	Curve [][]ScaleLevel `json:"-"`
 }
@@ -27,6 +28,7 @@ type Assumptions struct {
 	ProofsPerDay int64 `json:"proofs_per_device_and_day"`
 	LeafDevices  int64 `json:"devices_per_leaf"`
 	Children     int64 `json:"children_per_parent"`
+	KeepDays     int64 `json:"keep_days"` // for which voters keep entries; 0 if they keep all
 }
 
 // ScaleLevel is a level of a tree. Rate and costs are those of its fullest federation.
@@ -36,14 +38,18 @@ type ScaleLevel struct {
 	Voters      int64   `json:"voters"`
 	Rate        float64 `json:"entries_per_second"`
 	Costs
-	Devices int64 `json:"-"` // of the tree
+	// StoreGB is the size at which a voter's stores stop growing. If it keeps all entries, it is their size after a year.
+	StoreGB float64 `json:"store_gb"`
+	// ArchiveGB is the daily growth of the federation's archives, which have each entry once.
+	ArchiveGB float64 `json:"archive_gb_per_day"`
+	Devices   int64   `json:"-"` // of the tree
 }
 
 // Costs are those of one voter, and of one proof that is submitted to it. A cost that a run did not measure is 0.
 type Costs struct {
 	Cores       float64 `json:"cores"`
 	Mbits       float64 `json:"mbit_per_second"` // received
-	DiskGB      float64 `json:"disk_gb_per_day"`
+	DiskGB      float64 `json:"disk_gb_per_day"` // written, before packing and pruning
 	BundleKB    float64 `json:"bundle_kb"`
 	RootSeconds float64 `json:"seconds_to_root"` // median
 }
@@ -94,7 +100,7 @@ func figure(v float64) string {
 	return sprintf(fmt.Sprintf("%%.%df", decimals), v)
 }
 
-// Grids returns the table of the levels, and that of the formulas' errors.
+// Grids returns the tables of the levels, of their disks, and of the formulas' errors.
 func (s *Scale) Grids() []Grid {
 	costs := []string{"cores", "Mbit/s", "GB/day", "bundle KB", "s to root"}
 	levels := Grid{
@@ -124,7 +130,20 @@ func (s *Scale) Grids() []Grid {
 		}
 	}
 
-	return []Grid{levels, unseen}
+	return []Grid{levels, s.diskGrid(), unseen}
+}
+
+func (s *Scale) diskGrid() Grid {
+	title := "Disks after a year, if voters keep all entries"
+	if days := s.Assumptions.KeepDays; days > 0 {
+		title = "Disks, if voters keep entries for " + count(int(days), "day")
+	}
+
+	rows := [][]string{{"level", "GB of one voter", "GB/day into a federation's archives"}}
+	for _, l := range s.Levels {
+		rows = append(rows, []string{l.Name, figure(l.StoreGB), figure(l.ArchiveGB)})
+	}
+	return Grid{title, s.DiskNote, rows}
 }
 
 // Table writes the tree and the errors as text.
@@ -179,7 +198,7 @@ func (p *plot) addRun(run *Compared, cost float64) {
 func (s *Scale) plots() (list []*plot) {
 	const ofVoter = 3 // the first costs; the others are those of a proof
 	for i, title := range []string{
-		"Cores of one voter", "Network of one voter, in Mbit/s", "Disk of one voter, in GB a day", "Bundle, in KB",
+		"Cores of one voter", "Network of one voter, in Mbit/s", "Writes of one voter, in GB a day", "Bundle, in KB",
 		"Time to the root, in seconds",
 	} {
 		chart := &plot{Title: title, Text: "It stops growing when the federation is full."}

@@ -34,7 +34,7 @@ const (
 
 // Default returns the assumptions that the runs were made for.
 func Default() report.Assumptions {
-	return report.Assumptions{Devices: 8e9, ProofsPerDay: 1000, LeafDevices: 100_000, Children: 283}
+	return report.Assumptions{Devices: 8e9, ProofsPerDay: 1000, LeafDevices: 100_000, Children: 283, KeepDays: 30}
 }
 
 // model has the fitted formulas.
@@ -159,6 +159,7 @@ func (m *model) levels(a report.Assumptions) (levels []report.ScaleLevel) {
 		}
 		l.Voters = l.Federations * int64(regions*regionVoters)
 		l.Costs = m.load(childRegions, l.Rate)
+		l.StoreGB, l.ArchiveGB = storage(&l, childRegions == 0, a.KeepDays)
 		levels = append(levels, l)
 		up = append(up, Ledger{regions, l.Rate / float64(regions) * ledgerSeconds})
 
@@ -192,17 +193,12 @@ func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
 	}
 
 	tree.Note = fmt.Sprintf("Cores (%s) and disk cover verifying, executing and storing all ledgers, but not Raft, "+
-		"encryption or HTTP. "+
+		"encryption or HTTP. GB/day is what is written, before packing and pruning. "+
 		"The network is what a voter receives from other voters. "+
 		"Bundle and median time are for a proof at that level, in ledgers that are a year old.",
 		cmp.Or(r.Fitted[0].Processor, "an unknown processor"))
-	var allGB float64
-	for _, l := range tree.Levels {
-		allGB += l.DiskGB * float64(l.Voters)
-	}
+	tree.DiskNote = diskNote(tree.Levels)
 
-	tree.Note += fmt.Sprintf(" Ledgers are never pruned: a voter of a leaf fills %s a year, "+
-		"and all voters together %s a day.", disk(tree.Levels[0].DiskGB*365), disk(allGB))
 	tested := Default()
 	leafLoad := assumed.ProofsPerDay * assumed.LeafDevices
 	if leafLoad > tested.ProofsPerDay*tested.LeafDevices || assumed.Children > tested.Children {
@@ -218,11 +214,6 @@ func (r *Runs) Tree(assumed report.Assumptions) (*report.Scale, error) {
 
 	tree.Runs = r.compare(fitted, assumed)
 	return tree, nil
-}
-
-func disk(gb float64) string {
-	step := min(3, int(math.Log10(max(1, gb)))/3)
-	return fmt.Sprintf("%.0f %s", gb/math.Pow(1000, float64(step)), []string{"GB", "TB", "PB", "EB"}[step])
 }
 
 // compare returns every run, with what the formulas compute for it.
