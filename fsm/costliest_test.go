@@ -25,8 +25,9 @@ type worst struct {
 	constitution func(*federation.Document)
 	sign         func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
 	// The most that Apply may read from the store, right after a start. 0 means usualReads and usualBytes.
-	reads int
-	bytes int // written beside the envelope
+	reads  int
+	packed int // reads of records that may be packed; 0 means usualPacked
+	bytes  int // written beside the envelope
 }
 
 // The limits for every proof. An ordinary step reads 7 records and writes 16, which have 2 KB without its envelope.
@@ -36,6 +37,10 @@ const (
 	usualBytes  = 4 << 10
 
 	sessionBytes = 16 << 10 // of a step in a session with as many agents and tips as it may have
+
+	// Entries and session records may be packed, and reading one then decodes a frame, or two at a frame's end.
+	usualPacked    = 3
+	rollbackMerges = 16 // that a rollback looks back on at most; it reads the entry of each
 
 	rollbackSteps = 255 // that a rollback looks back on, beside the newest
 )
@@ -167,6 +172,25 @@ func costliest() []worst {
 				return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
 			},
 		},
+		{
+			name:   "session.rollback over merges",
+			reads:  2*rollbackSteps + usualReads,
+			packed: rollbackMerges + usualPacked,
+			sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
+				first := r.walk(a, id, "active", "computing").Head
+				head := first
+				for i := range rollbackMerges - 2 { // their branches are steps too
+					branch := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": id, "name": fmt.Sprint("b", i)}, head)).Head
+					head = r.want(pci.Success, a.Sign("session.merge", map[string]any{"session": id, "heads": []any{head, branch}}, head)).Head
+				}
+				return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": first, "reason": "r"}, head)
+			},
+		},
+		{name: "a retry", sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
+			env := step("active")(r, a, id)
+			r.want(pci.Success, env)
+			return env
+		}},
 		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			approver := r.owned(strings.Repeat("o", 256-len(id))+id, "acme", true)
 			next := func(call int) *pci.Envelope {
@@ -230,6 +254,10 @@ func TestCostliestProofs(t *testing.T) {
 			env := w.sign(r, a, "s")
 			r.open() // so that nothing is in memory
 			c := st.cost(func() { r.want(pci.Success, env) })
+			if most := cmp.Or(w.packed, usualPacked); st.packed > most {
+				t.Errorf("it reads %d records that may be packed, want at most %d", st.packed, most)
+			}
+
 			c.bytes -= len(env.Canonical())
 			t.Logf("%d reads, %d records written with %d bytes beside the envelope of %d",
 				c.reads+c.steps, c.writes, c.bytes, len(env.Canonical()))

@@ -14,10 +14,14 @@ import (
 type metered struct {
 	store.Store
 	reads, steps, writes, bytes int // keys asked for, keys passed by scans, keys and bytes written
+	packed                      int // reads of records that a store on disk may have packed
 }
 
 func (m *metered) Get(key []byte) ([]byte, error) {
 	m.reads++
+	if at := store.FindSeries(fsm.Series(), key); at >= 0 && fsm.Series()[at].ValueBytes == 0 {
+		m.packed++
+	}
 	return m.Store.Get(key)
 }
 
@@ -62,6 +66,7 @@ type cost struct{ reads, steps, writes, bytes int }
 
 func (m *metered) cost(of func()) cost {
 	m.reads = 0
+	m.packed = 0
 	m.steps = 0
 	m.writes = 0
 	m.bytes = 0

@@ -42,6 +42,7 @@ func main() {
 // options are the command line's options.
 type options struct {
 	programs, dir   string // folders
+	record, corpus  string // a folder and a file
 	liteLLM         string // program
 	sessions, calls int
 	rate            int
@@ -59,6 +60,8 @@ func parse(args []string, stderr io.Writer) (o options, err error) {
 	f.DurationVar(&o.duration, "duration", 15*time.Second, "of the sustained load")
 	f.IntVar(&o.rate, "guard", 0, "measure bizra-guard instead, at this number of `calls` a second")
 	f.StringVar(&o.liteLLM, "gateway", "", "measure the gateway for models instead, beside this `program` of LiteLLM")
+	f.StringVar(&o.record, "record", "", "measure nothing, but leave a store with varied calls in this new `folder`")
+	f.StringVar(&o.corpus, "corpus", "../../guard/testdata/corpus.jsonl", "`file` with the calls for -record")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -89,6 +92,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		proc.Field("cpuinfo", "model name"), runtime.NumCPU(), opts.programs)
 	if opts.liteLLM != "" {
 		return withService(ctx, opts, func(s *service) error { return s.gateway(ctx, stdout, opts) })
+	}
+	if opts.record != "" {
+		return withService(ctx, opts, func(s *service) error { return s.record(ctx, opts) })
 	}
 	if opts.rate > 0 {
 		return withService(ctx, opts, func(s *service) error { return s.guard(ctx, stdout, opts) })
