@@ -50,7 +50,12 @@ var errCut = errors.New("the connection was cut")
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	node, err := nodetest.Start(t.Context())
+	return newRigWith(t, nodetest.Options{})
+}
+
+func newRigWith(t *testing.T, opts nodetest.Options, change ...func(*federation.Document)) *rig {
+	t.Helper()
+	node, err := nodetest.StartWith(t.Context(), opts, change...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,6 +117,9 @@ func (r *rig) Checkpoint(ctx context.Context) ([]byte, error) {
 
 func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error) {
 	page, err := r.Client.EntryTexts(ctx, from, token)
+	if err != nil {
+		return nil, err
+	}
 	for i := range page.Texts {
 		page.Texts[i].Text = cmp.Or(r.text, page.Texts[i].Text)
 	}
@@ -226,6 +234,9 @@ func (r *rig) wantTiles(size int64) {
 			data, err := r.Client.Tile(r.t.Context(), tile, "")
 			if err != nil {
 				r.t.Fatal(err)
+			}
+			if level < 0 {
+				data = backup.Compress(data)
 			}
 			if path := torchwood.TilePath(tile); !bytes.Equal(there[path], data) {
 				r.t.Errorf("%s has %d bytes in the backup, and %d on the node", path, len(there[path]), len(data))

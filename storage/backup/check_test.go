@@ -62,6 +62,9 @@ func TestEveryFileOfABackupIsChecked(t *testing.T) {
 		if path == "texts/erased" { // only says how far the erasures were carried out
 			continue
 		}
+		if strings.HasPrefix(path, "snapshots/") { // a backup needs none; TestArchive damages one
+			continue
+		}
 		for how, damaged := range map[string][]byte{
 			"changed": append(bytes.Clone(text[:len(text)-1]), text[len(text)-1]^0x40),
 			"emptied": {},

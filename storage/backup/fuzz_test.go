@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"testing"
+
+	"github.com/bizra/bizra/sdk/go/audit"
 )
 
 // FuzzCertificates checks that a page of certificates is refused, or is sorted and survives encoding.
@@ -39,12 +41,20 @@ func FuzzCertificates(f *testing.F) {
 func FuzzFiles(f *testing.F) {
 	f.Add([]byte("\x00\x01a\x00\x02bc"))
 	f.Add([]byte(`{"00000001-2-3":2}`))
+	f.Add(Compress([]byte("\x00\x01a\x00\x02bc")))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		d := Dir(t.TempDir())
 		if err := errors.Join(os.MkdirAll(d.path("tile/entries/000.p"), dirMode), os.WriteFile(d.path("tile/entries/000.p/2"), text, 0o600),
 			os.WriteFile(d.path(countsName), text, 0o600)); err != nil {
 			t.Fatal(err)
+		}
+
+		// The fuzzer hardly finds a valid checksum, so other input is compressed for it.
+		if _, err := d.tile(audit.EntriesTile(0, 2)); err != nil {
+			if err := os.WriteFile(d.path("tile/entries/000.p/2"), Compress(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 
 		visited := 0

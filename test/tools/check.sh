@@ -85,6 +85,9 @@ lake) ## Run the lake's guide in DuckDB and Spark, on S3 and with a REST catalog
 	go_tests=$(printf '%q ' "$GO" test -C storage/lake -tags s3 -vet off -count=1 -run '^TestS3' ./table)
 	BIZRA_S3_TESTS=$go_tests PYTHONDONTWRITEBYTECODE=1 pytest -q -p no:cacheprovider test/lake "$@"
 	;;
+archive) ## Prune a node whose archive is on S3, and verify its bundles in Go, Python and TypeScript (needs FUSE, Node, Python and micromamba)
+	test/tools/archive.sh "$GO" test -tags s3 -vet off -count=1 -run '^TestArchiveOnS3$' ./storage/backup "$@"
+	;;
 processors) ## Check that amd64 v1, amd64 v3 and arm64 compute the same bytes from a log (needs qemu-user)
 	test/tools/processors.sh
 	;;

@@ -1,0 +1,417 @@
+package backup_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/bundle"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const (
+	agedDays       = 6
+	sessionsPerDay = 130
+	oldText        = "Ada asked for it long ago"
+)
+
+// agedRig is a region that has run for some days, and may prune its first tile.
+type agedRig struct {
+	*rig
+	old    *client.Receipt // of the only step of the session "old", on the first day
+	before []byte          // its bundle from that day
+}
+
+// newAgedRig starts a node with an archive, which may be [retention.NoArchive]. It runs no backup after the first day,
+// so a node with an archive has not pruned yet. The session "long" has a step on each day.
+func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
+	t.Helper()
+	configure := func(cfg *node.Config) {
+		cfg.Keep = 2
+		cfg.Archive = archive
+	}
+	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
+	r.dir = dir
+
+	text := detached.Text{Text: oldText}
+	digest, err := text.Digest()
+	r.must(err)
+	agent := r.node.Agent()
+	r.old = r.accept(agent.Sign("session.open", map[string]any{"session": "old", "reason": digest.Fields()}, ""), text)
+	long := r.accept(agent.Sign("session.open", map[string]any{"session": "long"}, ""))
+	r.before, err = r.Bundle(t.Context(), r.old.Digest, true)
+	r.must(err)
+	r.run()
+
+	for day := range agedDays {
+		_, err := r.node.PassDay(t.Context(), sessionsPerDay)
+		r.must(err)
+		agent.NowMillis = r.node.Clock.Wall().UnixMilli()
+		long = r.accept(agent.Sign("session.branch", map[string]any{"session": "long", "name": fmt.Sprint("b", day)}, long.Head))
+	}
+	return r
+}
+
+func (r *rig) must(err error) {
+	r.t.Helper()
+	if err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *rig) accept(envelope *pci.Envelope, texts ...detached.Text) *client.Receipt {
+	r.t.Helper()
+	proof := client.Proof{Envelope: envelope, Texts: texts}
+	receipt, err := r.Submit(r.t.Context(), proof.Submission())
+	r.must(err)
+	r.must(receipt.Err())
+	return receipt
+}
+
+// prune lets the node prune. It returns the first entry, and the rest of the status for messages.
+func (r *rig) prune() (first int64, why string) {
+	r.t.Helper()
+	progress, err := r.node.Prune(r.t.Context())
+	r.must(err)
+	status, err := r.Status(r.t.Context())
+	r.must(err)
+	return status.Ledger.First, fmt.Sprintf("%+v", progress)
+}
+
+func (r *rig) get(path string, header http.Header) (int, string) {
+	r.t.Helper()
+	req, err := http.NewRequestWithContext(r.t.Context(), http.MethodGet, r.node.URL+path, http.NoBody)
+	r.must(err)
+	maps.Copy(req.Header, header)
+	res, err := http.DefaultClient.Do(req)
+	r.must(err)
+	defer res.Body.Close()
+
+	if res.Header.Get("Content-Type") == client.MediaEvents {
+		return res.StatusCode, ""
+	}
+	body, err := io.ReadAll(res.Body)
+	r.must(err)
+	return res.StatusCode, string(body)
+}
+
+func (r *rig) wantAnswer(path string, status int, says string) {
+	r.t.Helper()
+	if got, body := r.get(path, nil); got != status || !strings.Contains(body, says) {
+		r.t.Errorf("GET %s: %d %.400q, want %d with %q", path, got, body, status, says)
+	}
+}
+
+func (r *agedRig) oldIndex() string { return fmt.Sprint(*r.old.Index) }
+
+// bundles returns all kinds of bundles after pruning, by name. It checks them with the verifier of Go.
+func (r *agedRig) bundles() map[string][]byte {
+	r.t.Helper()
+	ctx := r.t.Context()
+	trust, err := bundle.NewTrust(r.node.Document.Canonical(), "")
+	r.must(err)
+
+	all := map[string][]byte{}
+	add := func(name, session string, hasState bool) func([]byte, error) {
+		return func(text []byte, err error) {
+			if err != nil {
+				r.t.Fatalf("get the bundle %s: %v", name, err)
+			}
+			proved, err := trust.Verify(text)
+			if err != nil || proved.Entry.Outcome.Session != session {
+				r.t.Fatalf("verify the bundle %s: %+v, %v; want a step of session %s", name, proved, err, session)
+			}
+			if parsed, _ := certificate.ParseBundle(text); (parsed.State != nil) != hasState {
+				r.t.Errorf("the bundle %s has the state %v, want one: %v", name, parsed.State, hasState)
+			}
+			all[name] = text
+		}
+	}
+
+	add("before-pruning", "old", false)(r.before, nil)
+	add("node-by-index", "old", false)(r.Bundle(ctx, r.oldIndex(), true))
+	add("archive-by-index", "old", false)(r.dir.Bundle(ctx, r.oldIndex()))
+	add("archive-by-digest", "old", false)(r.dir.Bundle(ctx, r.old.Digest))
+	add("archive-by-session", "old", false)(r.dir.SessionBundle(ctx, "old"))
+	add("live-session", "long", true)(r.SessionBundle(ctx, "long", true))
+	expired := r.expiredSession()
+	add("expired-session", expired, false)(r.SessionBundle(ctx, expired, true))
+	return all
+}
+
+// expiredSession returns a session that has expired, and whose entry the node has not pruned.
+func (r *agedRig) expiredSession() string {
+	r.t.Helper()
+	first, _ := r.prune()
+	list, err := r.ActiveSessions(r.t.Context(), "", first+10, 1)
+	if err != nil || len(list.Sessions) != 1 || !list.Sessions[0].Expired || list.Sessions[0].Opener == "" {
+		r.t.Fatalf("list a session soon after entry %d: %+v, %v; want an expired one with its opener", first, list, err)
+	}
+	return list.Sessions[0].ID
+}
+
+// visitAll asks for every route and page with old and new arguments. None may fail with a fault of the node, or with a
+// status that openapi.json does not list.
+func (r *agedRig) visitAll() {
+	r.t.Helper()
+	type operation struct {
+		Parameters []struct{ Name string }
+		Responses  map[string]any
+	}
+	var api struct {
+		Paths map[string]struct{ Get *operation }
+	}
+	r.must(json.Unmarshal([]byte(wire.OpenAPI), &api))
+
+	queries := map[string]string{
+		"from": "0", "after": "1", "before": "5", "order": "oldest", "search": r.oldIndex(), "session": "old",
+		"since": time.Now().Add(-agedDays * nodetest.Day).UTC().Format(time.RFC3339), "until": "2020-01-01T00:00:00Z",
+	}
+	ids := []string{
+		"0", r.oldIndex(), "700", r.old.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
+	}
+	placeholder := regexp.MustCompile(`\{\w+\}`)
+	visited := map[string]bool{}
+	visit := func(pattern string, listed map[string]any) {
+		for _, id := range ids {
+			path := placeholder.ReplaceAllString(pattern, id)
+			if visited[path] {
+				continue
+			}
+			visited[path] = true
+
+			status, body := r.get(path, nil)
+			unlisted := status == http.StatusGone && listed != nil && listed["410"] == nil
+			if status >= http.StatusInternalServerError || unlisted || strings.Contains(body, "corrupt") {
+				r.t.Errorf("GET %s of a pruned node: %d %s", path, status, body[max(0, len(body)-600):])
+			}
+		}
+	}
+
+	for path, route := range api.Paths {
+		if route.Get == nil {
+			continue
+		}
+		visit(path, route.Get.Responses)
+		for _, param := range route.Get.Parameters {
+			if value, ok := queries[param.Name]; ok {
+				visit(path+"?"+param.Name+"="+value, route.Get.Responses)
+			}
+		}
+	}
+
+	for _, path := range page.Paths() {
+		if strings.HasSuffix(path, "/") {
+			path += "{id}"
+			visit(path+"/proof", nil)
+		}
+		visit(strings.TrimSuffix(path, "{$}")+"?before=5", nil)
+		if !strings.HasSuffix(path, "{id}") {
+			visit(strings.TrimSuffix(path, "{$}"), nil)
+		}
+	}
+	if len(visited) < 400 {
+		r.t.Errorf("asked for %d addresses, want at least 400", len(visited))
+	}
+}
+
+// TestPrunedNodeWithoutAnArchive: every answer says what is gone, and no reader takes that for damage.
+func TestPrunedNodeWithoutAnArchive(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newAgedRig(t, backup.Dir(t.TempDir()), retention.NoArchive)
+	first, why := r.prune()
+	if first == 0 {
+		t.Fatalf("the node has not pruned: %s", why)
+	}
+	r.visitAll()
+
+	begins := fmt.Sprintf(`"first_entry":%d`, first)
+	proof := "/v1/proofs/" + r.oldIndex()
+	for status, paths := range map[int][]string{
+		http.StatusGone: {
+			proof, proof + "/bundle", proof + "/texts", "/v1/entries/" + r.oldIndex(), "/v1/texts",
+			"/v1/events?from=0", "/tile/entries/000",
+		},
+		http.StatusNotFound: {"/v1/proofs/" + r.old.Digest, "/v1/sessions/old", "/v1/sessions/old/bundle"},
+		http.StatusOK: {
+			"/v1/entries?order=oldest", "/v1/entries?since=2020-01-01T00:00:00Z", "/v1/entries/sessions",
+			"/v1/activity", "/v1/certificates", "/v1/sessions/long/history",
+		},
+	} {
+		for _, path := range paths {
+			r.wantAnswer(path, status, begins)
+		}
+	}
+	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "has expired")
+	r.wantAnswer("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
+	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned the entries before")
+	r.wantAnswer("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
+
+	_, audited := audit.Run(t.Context(), audit.Config{Source: r, Store: store.NewMemory()})
+	_, continued := backup.Run(t.Context(), r.config())
+	_, begun := backup.Run(t.Context(), backup.Config{Source: r, Dir: backup.Dir(t.TempDir())})
+	for name, err := range map[string]error{"an audit": audited, "an old backup": continued, "a new backup": begun} {
+		mistaken := errors.Is(err, audit.ErrNotValid) || errors.Is(err, client.ErrNotFound)
+		if !errors.Is(err, client.ErrPruned) || mistaken || !backup.Lasting(err) {
+			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)
+		}
+	}
+}
+
+// TestArchive: a node prunes only what its archive has, and then answers from there.
+func TestArchive(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "archive")
+	r := newAgedRig(t, backup.Dir(dir), dir)
+	r.wantNoPruning("a stopped backup", "has only")
+	r.run()
+	r.damageEachNeededFile()
+	if first, why := r.prune(); first == 0 {
+		t.Fatalf("the node has not pruned after the repair: %s", why)
+	}
+
+	r.visitAll()
+	r.bundles()
+	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/texts", http.StatusOK, oldText)
+	r.wantAnswer("/ledger/"+r.oldIndex()+"/proof", http.StatusOK, "certificate")
+	for event, err := range r.Events(t.Context(), client.EventsFrom{Index: r.old.Index}) {
+		if err != nil || event.Receipt == nil || event.Receipt.Digest != r.old.Digest {
+			t.Errorf("the first event from a pruned entry on: %+v, %v; want its receipt", event, err)
+		}
+		break
+	}
+
+	// A first backup gets everything through the node.
+	second := *r.rig
+	second.dir = backup.Dir(t.TempDir())
+	second.run()
+	if contents, err := second.check(); err != nil || contents.Present != 1 {
+		t.Errorf("a new backup of a pruned node: %v, %v; want a valid one with the text", contents, err)
+	}
+	second.wantSnapshotRepaired()
+
+	r.must(os.Rename(dir, dir+".away"))
+	for _, path := range []string{"/v1/texts", "/tile/entries/000", "/v1/proofs/" + r.oldIndex() + "/bundle"} {
+		r.wantAnswer(path, http.StatusServiceUnavailable, "cannot read this from its archive")
+	}
+	r.must(os.Rename(dir+".away", dir))
+
+	// The archive has an erased text until the next backup.
+	r.eraseOld()
+	r.wantAnswer("/v1/proofs/"+r.oldIndex()+"/texts", http.StatusOK, `{"texts":[]}`)
+	r.run()
+	r.wantErased()
+}
+
+func (r *agedRig) eraseOld() {
+	r.doWith("text.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
+}
+
+func (r *agedRig) wantErased() {
+	r.t.Helper()
+	for path, content := range r.files() {
+		if bytes.Contains(content, []byte(oldText)) {
+			r.t.Errorf("%s of the archive still has the erased text", path)
+		}
+	}
+}
+
+func (r *agedRig) wantNoPruning(after, says string) {
+	r.t.Helper()
+	if first, why := r.prune(); first != 0 || !strings.Contains(why, says) {
+		r.t.Fatalf("after %s, the first entry is %d: %s; want 0, and %q", after, first, why, says)
+	}
+}
+
+// damageEachNeededFile changes and removes each file on which the first tile depends, and puts it back.
+func (r *agedRig) damageEachNeededFile() {
+	r.t.Helper()
+	needed := regexp.MustCompile(`^(checkpoint|documents/|texts/0|tile/(entries|0|1)/000)`)
+	damaged := 0
+	for path, sound := range r.files() {
+		if !needed.MatchString(path) {
+			continue
+		}
+		damaged++
+
+		changed := bytes.Clone(sound)
+		changed[len(changed)-10] ^= 1
+		r.must(os.WriteFile(r.path(path), changed, 0o600))
+		r.wantNoPruning("a change of "+path, "bizra ledger backup")
+		r.must(os.Remove(r.path(path)))
+		r.wantNoPruning("the removal of "+path, "bizra ledger backup")
+		r.must(os.WriteFile(r.path(path), sound, 0o600))
+	}
+	if damaged != 6 {
+		r.t.Errorf("damaged %d files, want 6", damaged)
+	}
+}
+
+func (r *rig) wantSnapshotRepaired() {
+	r.t.Helper()
+	files, err := filepath.Glob(r.path("snapshots/*"))
+	if err != nil || len(files) != 1 {
+		r.t.Fatalf("the backup has the snapshots %v, %v; want one", files, err)
+	}
+	sound, err := os.ReadFile(files[0])
+	r.must(err)
+
+	r.must(os.Truncate(files[0], int64(len(sound)-1)))
+	if contents, err := r.dir.Check(r.t.Context()); err != nil || contents.Err() == nil {
+		r.t.Errorf("check a backup with a short snapshot: %v, %v; want a fault", contents, err)
+	}
+
+	all := r.config()
+	all.All = true
+	_, err = backup.Run(r.t.Context(), all)
+	if repaired, _ := os.ReadFile(files[0]); err != nil || !bytes.Equal(repaired, sound) {
+		r.t.Errorf("repair the snapshot: %v, and it has %d of %d bytes", err, len(repaired), len(sound))
+	}
+}
+
+// TestCompressedTiles: a node compresses entries for those who ask, and a file cannot expand without a limit.
+func TestCompressedTiles(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	r := newRig(t)
+	r.submit(20)
+
+	const path = "tile/entries/000.p/20"
+	for accepted, want := range map[string]bool{"gzip": true, "br, GZIP;q=0.5": true, "gzip;q=0.0": false, "br": false} {
+		status, body := r.get("/"+path, http.Header{"Accept-Encoding": {accepted}})
+		if got := strings.HasPrefix(body, "\x1f\x8b"); status != http.StatusOK || got != want {
+			t.Errorf("Accept-Encoding %q: status %d, gzip: %v; want 200 and %v", accepted, status, got, want)
+		}
+	}
+
+	r.must(os.MkdirAll(filepath.Dir(r.path(path)), 0o700))
+	r.must(os.WriteFile(r.path(path), backup.Compress(make([]byte, 17<<20)), 0o600))
+	if _, err := r.dir.Tile(t.Context(), audit.EntriesTile(0, 20), ""); !errors.Is(err, audit.ErrNotValid) {
+		t.Errorf("read a tile of 17 MiB: %v, want ErrNotValid", err)
+	}
+}
