@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -165,13 +164,7 @@ func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, 
 	return records, next, apiError(err)
 }
 
-func (b backend) Snapshots() *snapshot.Folder {
-	folder := home.FolderFollow
-	if b.n.runsRaft() {
-		folder = home.FolderState
-	}
-	return snapshot.NewFolder(snapshot.DirOf(b.n.home.Path(folder)))
-}
+func (b backend) Snapshots() *snapshot.Folder { return b.n.snapshots() }
 
 func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
 	m, release, err := b.n.state.Acquire()

@@ -247,9 +247,12 @@ func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
 	}
 
 	opts.noteSource(cmd)
-	chosen, more, err := calllog.Newest(cmd.Context(), from, query, &filter, opts.limit)
+	chosen, more, firstEntry, err := calllog.Newest(cmd.Context(), from, query, &filter, opts.limit)
 	if err != nil {
 		return err
+	}
+	if firstEntry > 0 && !more {
+		note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
 	}
 
 	if len(chosen) == 0 && !asJSON(cmd) {

@@ -35,15 +35,15 @@ func (f *Filter) selects(c *client.Call) bool {
 }
 
 // Newest returns the newest selected calls, oldest first. It returns at most last calls, or all if last is 0.
-// more reports whether there are others.
+// more reports whether there are others. The source has pruned the calls before firstEntry.
 func Newest(
 	ctx context.Context, from Source, q client.ActivityQuery, filter *Filter, last int,
-) (chosen []client.Call, more bool, err error) {
+) (chosen []client.Call, more bool, firstEntry int64, err error) {
 	q.Limit = client.PageItemsMax
 	for {
 		page, err := from.List(ctx, q)
 		if err != nil {
-			return nil, false, err
+			return nil, false, 0, err
 		}
 
 		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c client.Call) bool {
@@ -57,7 +57,7 @@ func Newest(
 		q.Before = page.Next
 		if more || q.Before == 0 {
 			slices.Reverse(chosen)
-			return chosen, more, nil
+			return chosen, more, page.FirstEntry, nil
 		}
 	}
 }

@@ -83,13 +83,15 @@ func effectWords(e effect.Effect) []string {
 }
 
 // separates reports whether a character lies between words.
-func separates(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r) }
+func separates(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsNumber(r) && !unicode.IsMark(r)
+}
 
 // wordsOf returns the facets and the words of a call, with spaces between them.
 func wordsOf(c *Row) string {
 	fields := []string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
 	words := strings.FieldsFunc(strings.Join(fields, " "), separates)
-return facetsOf(c) + " " + strings.Join(words, " ")
+	return facetsOf(c) + " " + strings.Join(words, " ")
 }
 
 // match returns the full-text query for the filters, or "" without filters.
@@ -190,7 +192,9 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 		a.Calls = a.Calls[:limit]
 		a.Next = a.Calls[limit-1].Number
 	}
-	return a, nil
+
+	a.FirstEntry, err = x.First(ctx)
+	return a, err
 }
 
 func (x *Index) callColumn(c *wire.Call) []any { return []any{x.packer.into(c)} }
@@ -234,8 +238,8 @@ func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 				sum(decision = 'waiting') AS waiting, max(ran) AS newest
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
-newest := struct{ Person, At *string }{&a.Person, &a.Last}
-return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, x.packer.into(&newest)}
+		newest := struct{ Person, At *string }{&a.Person, &a.Last}
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, x.packer.into(&newest)}
 	})
 }
 
@@ -282,11 +286,11 @@ var ErrSlow = errors.New("this search takes too long: choose a shorter time or w
 
 // searchNumber runs a query that always gives one number.
 func (x *Index) searchNumber(ctx context.Context, query string, args ...any) (int64, error) {
-found, err := search(ctx, x, query, args, func(n *int64) []any { return []any{n} })
-if err != nil {
-return 0, err
-}
-return found[0], nil
+	found, err := search(ctx, x, query, args, func(n *int64) []any { return []any{n} })
+	if err != nil {
+		return 0, err
+	}
+	return found[0], nil
 }
 
 // search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the

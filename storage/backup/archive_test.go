@@ -42,7 +42,9 @@ const (
 type agedRig struct {
 	*rig
 	old    *client.Receipt // of the only step of the session "old", on the first day
-	before []byte          // its bundle from that day
+	memory *client.Receipt // with the same text, from the same day
+	author *fsmtest.Sender
+	before []byte // its bundle from that day
 }
 
 // newAgedRig starts a node with an archive, which may be [retention.NoArchive]. It runs no backup after the first day,
@@ -61,6 +63,8 @@ func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	r.must(err)
 	agent := r.node.Agent()
 	r.old = r.accept(agent.Sign("session.open", map[string]any{"session": "old", "reason": digest.Fields()}, ""), text)
+	r.memory = r.accept(agent.Sign("memory.store", map[string]any{"region": "a", "scope": "person", "text": digest.Fields()}, ""), text)
+	r.author = agent
 	long := r.accept(agent.Sign("session.open", map[string]any{"session": "long"}, ""))
 	r.before, err = r.Bundle(t.Context(), r.old.Digest, true)
 	r.must(err)
@@ -191,7 +195,7 @@ func (r *agedRig) visitAll() {
 		"since": time.Now().Add(-agedDays * nodetest.Day).UTC().Format(time.RFC3339), "until": "2020-01-01T00:00:00Z",
 	}
 	ids := []string{
-		"0", r.oldIndex(), "700", r.old.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
+		"0", r.oldIndex(), "700", r.old.Digest, r.memory.Digest, "old", "long", r.expiredSession(), "agent-1", "000", "0/000", "1/000.p/2",
 	}
 	placeholder := regexp.MustCompile(`\{\w+\}`)
 	visited := map[string]bool{}
@@ -268,6 +272,7 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	}
 	r.wantAnswer("/v1/sessions/"+r.expiredSession(), http.StatusNotFound, "has expired")
 	r.wantAnswer("/sessions/"+r.expiredSession(), http.StatusOK, "has expired")
+	r.wantAnswer("/v1/memories/"+r.memory.Digest, http.StatusOK, oldText)
 	r.wantAnswer("/sessions/long", http.StatusOK, "has pruned the entries before")
 	r.wantAnswer("/ledger/"+r.oldIndex(), http.StatusGone, "--backup DIR")
 
@@ -310,8 +315,8 @@ func TestArchive(t *testing.T) {
 	second := *r.rig
 	second.dir = backup.Dir(t.TempDir())
 	second.run()
-	if contents, err := second.check(); err != nil || contents.Present != 1 {
-		t.Errorf("a new backup of a pruned node: %v, %v; want a valid one with the text", contents, err)
+	if contents, err := second.check(); err != nil || contents.Present != 2 {
+		t.Errorf("a new backup of a pruned node: %v, %v; want a valid one with both texts", contents, err)
 	}
 	second.wantSnapshotRepaired()
 
@@ -329,6 +334,8 @@ func TestArchive(t *testing.T) {
 }
 
 func (r *agedRig) eraseOld() {
+	r.author.NowMillis = time.Now().UnixMilli()
+	r.accept(r.author.Sign("memory.forget", map[string]any{"region": "a", "memory": r.memory.Digest}, ""))
 	r.doWith("text.erase", map[string]any{"region": "a", "session": "old"}, client.Sender{Key: r.node.Operator})
 }
 

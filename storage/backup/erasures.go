@@ -13,6 +13,8 @@ import (
 type erasures struct {
 	list     []fsm.Erasure
 	memories map[string]*storedMemory // by id
+	// lastIncomplete is the index of the newest entry that forgot a memory whose entry was not given, or 0.
+	lastIncomplete int64
 }
 
 type storedMemory struct {
@@ -35,6 +37,10 @@ func (x *erasures) add(e *fsm.Entry) {
 			replaces: s.Replaces,
 		}
 	} else if id, oldest, ok := e.ForgottenMemory(); ok {
+		if x.memories[oldest] == nil {
+			x.lastIncomplete = e.Index
+		}
+
 		erased.Index = e.Index
 		for m := x.memories[id]; m != nil; id, m = m.replaces, x.memories[m.replaces] {
 			if !m.forgotten { // otherwise a later memory may have the same text

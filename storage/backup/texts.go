@@ -168,14 +168,24 @@ func (r *run) entry(index int64) (*fsm.Entry, error) {
 	return audit.ParseEntry(entries[index%torchwood.TileWidth])
 }
 
-// erasures returns the erasures in the entries from an index on. If one of them forgets a memory, it returns those of
-// all entries.
+// erasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
+// reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
 func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
+	for back := int64(0); ; back = 2*back + torchwood.TileWidth {
+		start := max(from-back, 0)
+		found, err := r.readErasures(start)
+		if err != nil || start == 0 || found.lastIncomplete < from {
+			return found.list, err
+		}
+	}
+}
+
+func (r *run) readErasures(from int64) (erasures, error) {
 	found := erasures{memories: map[string]*storedMemory{}}
 	for number := from / torchwood.TileWidth; number*torchwood.TileWidth < r.now.Size; number++ {
 		_, entries, err := r.readEntries(number)
 		if err != nil {
-			return nil, err
+			return found, err
 		}
 
 		for _, text := range entries {
@@ -185,16 +195,13 @@ func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
 
 			e, err := audit.ParseEntry(text)
 			if err != nil {
-				return nil, err
-			}
-			if _, _, ok := e.ForgottenMemory(); ok && from > 0 {
-				return r.erasures(0)
+				return found, err
 			}
 			found.add(e)
 		}
 	}
 
-	return found.list, nil
+	return found, nil
 }
 
 // appendText checks a text against its entry, and appends its record to a block.

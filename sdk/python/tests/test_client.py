@@ -18,7 +18,7 @@ from urllib.request import urlopen
 import pytest
 from laptop import SOURCE
 
-from bizra.client import AsyncClient, Client, Error, Key, ProofDenied, Undecided
+from bizra.client import AsyncClient, Client, Error, Key, ProofDenied, Pruned, Undecided
 from bizra.verify import verify
 
 SDK = Path(__file__).parents[1]
@@ -244,6 +244,13 @@ def test_undecided_proof_can_be_submitted_again(client: Client, node: Node, answ
         c.submit(client.sign("session.open", {"session": client.agent_id}))
     assert len(bodies) == requests
     assert client.submit(caught.value.proof).state == "init"
+
+
+def test_pruned_entry(node: Node) -> None:
+    url, bodies = node(lambda _: (410, {"detail": "see the archive", "first_entry": 512}))
+    with Client(Key(), url) as c, pytest.raises(Pruned, match="archive") as caught:
+        c.bundle(7)
+    assert (caught.value.first_entry, len(bodies)) == (512, 1)
 
 
 def test_wait_ends(client: Client, node: Node) -> None:

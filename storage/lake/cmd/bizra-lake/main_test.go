@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -27,7 +28,11 @@ func writeBackup(t *testing.T, dir string) {
 
 	for _, level := range []int{-1, 0} {
 		tile := tlog.Tile{H: torchwood.TileHeight, L: level, W: 4}
-		files[torchwood.TilePath(tile)], _ = r.View().Ledger().Tile(tile)
+		data, _ := r.View().Ledger().Tile(tile)
+		if level < 0 {
+			data = backup.Compress(data)
+		}
+		files[torchwood.TilePath(tile)] = data
 	}
 
 	for name, data := range files {
