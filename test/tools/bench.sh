@@ -99,6 +99,10 @@ idle) ## The memory of voters that do nothing
 growth) ## Memory, snapshots, disk and restart while a region grows to a million proofs; GROWTH=200000 for fewer
 	BIZRA_OPERATIONS=${GROWTH:-1000000} "$GO" test -run '^$' -bench '^BenchmarkGrowth$' -benchtime 1x -timeout 60m ./test/e2e "$@"
 	;;
+retention) ## Disk, memory, start and a new member's time to ready, for four regions in five retention periods; plots bin/retention.svg (linux/amd64)
+	mkdir -p bin
+	BIZRA_PLOT=$PWD/bin/retention.svg "$GO" test -run '^$' -bench '^BenchmarkRetention$' -benchtime 1x -timeout 60m ./test/e2e "$@"
+	;;
 patterns) ## The steps of the search for repeats; FLAGS='FOLDER [SUITE…]', as for injections, adds how many attacks patterns hold
 	"$GO" test -run '^TestWork$' -v ./fsm/ntu/repeat
 	if [ $# -gt 0 ]; then
