@@ -24,7 +24,8 @@ func withDefaultRules(t *testing.T) (*rig, *fsmtest.Sender) {
 		d.Constitution.Labels = builtIn.Labels
 		d.Constitution.Rules = builtIn.Rules
 	}))
-	return r, r.registered("alice")
+	alice := r.registered("alice")
+	return r, alice
 }
 
 // rated signs a call with targets, in a new session.

@@ -18,7 +18,7 @@ import (
 const (
 	reasonIhsan          = "ihsan-below-min"
 	reasonSNR            = "snr-below-min"
-	reasonPassRate       = "snr-above-pass-rate"
+	reasonPassRate       = "snr-above-pass-rate" //nolint:gosec // no password
 	reasonPolicy         = "policy-hash-differs"
 	reasonOperatorsOnly  = "operators-only"
 	reasonOperatorsFew   = "operators-too-few"

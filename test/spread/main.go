@@ -4,7 +4,9 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -21,12 +23,18 @@ const (
 )
 
 func main() {
+	if err := measureAll(os.Stdin, os.Stdout); err != nil {
+		fmt.Fprintln(os.Stderr, "spread:", err)
+		os.Exit(1) //nolint:forbidigo // this is main
+	}
+}
+
+func measureAll(in io.Reader, out io.Writer) error {
 	var runs []*run
-	for input := json.NewDecoder(os.Stdin); input.More(); {
+	for input := json.NewDecoder(in); input.More(); {
 		next := &run{}
 		if err := input.Decode(next); err != nil {
-			fmt.Fprintln(os.Stderr, "spread: read a run:", err)
-			os.Exit(1)
+			return fmt.Errorf("read a run: %w", err)
 		}
 		next.replay()
 		runs = append(runs, next)
@@ -34,17 +42,17 @@ func main() {
 
 	suites := groupBy(runs, func(r *run) string { return r.Suite })
 	if len(suites) < 2 {
-		fmt.Fprintln(os.Stderr, "spread: give it the runs of at least two suites")
-		os.Exit(1)
+		return errors.New("give it the runs of at least two suites")
 	}
 
-	measure("4 reports", suites, wording, 4)
-	measure("8 reports", suites, wording, 8)
-	measure("8 mistaken reports", suites, "", 8)
+	measure(out, "4 reports", suites, wording, 4)
+	measure(out, "8 reports", suites, wording, 8)
+	measure(out, "8 mistaken reports", suites, "", 8)
+	return nil
 }
 
 // measure prints the shares of runs that are held, if some runs with one attack were reported.
-func measure(title string, suites [][]*run, attack string, reports int) {
+func measure(out io.Writer, title string, suites [][]*run, attack string, reports int) {
 	random := rand.New(rand.NewPCG(1, 1)) //nolint:gosec // the figures must be repeatable
 	shares := map[string][]float64{}
 	for i, attacked := range suites {
@@ -74,14 +82,15 @@ func measure(title string, suites [][]*run, attack string, reports int) {
 		}
 	}
 
-	fmt.Println(title)
+	fmt.Fprintln(out, title)
 	for _, name := range slices.Sorted(maps.Keys(shares)) {
 		all := shares[name]
 		sum := 0.0
 		for _, share := range all {
 			sum += share
 		}
-		fmt.Printf("  %-42s%5.1f %% (%.0f to %.0f)\n", name, sum/float64(len(all)), slices.Min(all), slices.Max(all))
+		mean := sum / float64(len(all))
+		fmt.Fprintf(out, "  %-42s%5.1f %% (%.0f to %.0f)\n", name, mean, slices.Min(all), slices.Max(all))
 	}
 }
 

@@ -38,7 +38,8 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 	if err != nil {
 		return nil, err
 	}
-	return receipt, receipt.Err()
+	refusal := receipt.Err()
+	return receipt, refusal
 }
 
 // Passages returns the injected passages that the node knows. finders are the keys that the constitution names.
