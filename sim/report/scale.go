@@ -38,7 +38,7 @@ type ScaleLevel struct {
 	Voters      int64   `json:"voters"`
 	Rate        float64 `json:"entries_per_second"`
 	Costs
-	// StoreGB is the size at which a voter's stores stop growing. If it keeps all entries, it is their size after a year.
+	// StoreGB is the size at which a voter's stores stop growing. If it keeps all, it is their size after a year.
 	StoreGB float64 `json:"store_gb"`
 	// ArchiveGB is the daily growth of the federation's archives, which have each entry once.
 	ArchiveGB float64 `json:"archive_gb_per_day"`

@@ -26,9 +26,11 @@ const (
 // storage returns StoreGB and ArchiveGB of a level. Anchors are mostly signatures and hashes, so they count unpacked.
 func storage(l *report.ScaleLevel, isLeaf bool, keepDays int64) (storeGB, archiveGB float64) {
 	billionsADay := l.Rate * daySeconds / 1e9
-	dayGB, archiveGB := l.DiskGB, l.DiskGB
+	dayGB := l.DiskGB
+	archiveGB = l.DiskGB
 	if isLeaf {
-		dayGB, archiveGB = billionsADay*packedCallBytes, billionsADay*archivedCallBytes
+		dayGB = billionsADay * packedCallBytes
+		archiveGB = billionsADay * archivedCallBytes
 	}
 	if keepDays == 0 {
 		return yearDays * dayGB, archiveGB

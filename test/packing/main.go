@@ -86,7 +86,8 @@ func compare(ctx context.Context, dir, region string) (err error) {
 			}
 		}
 
-		plain, packed := runs[false], runs[true]
+		plain := runs[false]
+		packed := runs[true]
 		ratios = append(ratios, plain.execute.Seconds()/packed.execute.Seconds())
 		fmt.Printf("plain and packed: %d and %d bytes, %v and %v to execute, %v and %v for a random read\n",
 			plain.bytes, packed.bytes, plain.execute, packed.execute, plain.read, packed.read)

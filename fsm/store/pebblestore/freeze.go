@@ -3,6 +3,7 @@ package pebblestore
 import (
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -54,6 +55,13 @@ func (f *freezingFS) file(doing, path string, file vfs.File, err error) (vfs.Fil
 func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.PathDir(name) == f.dir {
 		if err := f.beforeCreate(); err != nil {
+			return nil, err
+		}
+	}
+
+	// A marker names Pebble's manifest. In a new store, a power failure could keep the marker and lose the manifest.
+	if strings.HasPrefix(name, f.PathJoin(f.dir, "marker.manifest.")) {
+		if err := syncDir(f, f.dir); err != nil {
 			return nil, err
 		}
 	}

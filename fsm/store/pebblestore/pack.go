@@ -59,7 +59,7 @@ func newFrames() *frames {
 // pack writes size bytes of from as a packed segment.
 func (f *frames) pack(ctx context.Context, to io.WriterAt, from io.Reader, size, frameBytes int64) error {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
-		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true))
+		zstd.WithWindowSize(frameBytesMax), zstd.WithAllLitEntropyCompression(true), zstd.WithLowerEncoderMem(true))
 	if err != nil {
 		return err
 	}

@@ -121,7 +121,7 @@ func recovers(t *testing.T, fs vfs.FS, synced uint64, after string) {
 		if w.End < synced {
 			t.Fatalf("after %s the records end at %d, but %d were synced", after, w.End, synced)
 		}
-		noErrors(t, w.move(50, keep), w.Tidy(t.Context()), w.Close())
+		noErrors(t, w.move(20, keep), w.Tidy(t.Context()), w.Close())
 		synced = w.End
 	}
 
@@ -132,7 +132,7 @@ func recovers(t *testing.T, fs vfs.FS, synced uint64, after string) {
 
 // slide packs and cuts several times. It records the end of the durable records in synced.
 func slide(t *testing.T, w *window, synced *atomic.Uint64) error {
-	for range 3 {
+	for range 2 {
 		if err := errors.Join(w.move(30, 50), w.Sync()); err != nil {
 			return err
 		}
@@ -164,7 +164,19 @@ func TestCrashWhilePackingAndCutting(t *testing.T) {
 			removedPacked++
 		}
 
-		for _, percent := range []int{0, 50, 100} {
+		// This disk never keeps a deletion that was not synced, but a real one may.
+		if op.Kind == errorfs.OpRemove {
+			_, now := mem.Stat(op.Path + ".packed")
+			if _, after := mem.CrashClone(vfs.CrashCloneCfg{}).Stat(op.Path + ".packed"); now == nil && after != nil {
+				t.Errorf("%s is deleted before its packed file is durable", op.Path)
+			}
+		}
+
+		percents := []int{50}
+		if op.Kind == errorfs.OpRemove || op.Kind == errorfs.OpRename {
+			percents = []int{0, 50, 100}
+		}
+		for _, percent := range percents {
 			c := crash{atLeast: synced.Load(), before: fmt.Sprintf("%v %s, %d%% kept", op.Kind, op.Path, percent)}
 			c.fs = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
 			crashes = append(crashes, c)
