@@ -82,13 +82,13 @@ func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
 ) (*Import, error) {
-	c, err := UnverifiedCheckpoint(certificate)
+	point, err := UnverifiedCheckpoint(certificate)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
-	if c.Region() != cfg.Region || sealNumber < 0 || sealNumber >= c.Size {
+	if point.Region() != cfg.Region || sealNumber < 0 || sealNumber >= point.Size {
 		return nil, fmt.Errorf("%w: it has seal %d of %d entries of region %q, and this ledger is that of region %q",
-			ErrSnapshot, sealNumber, c.Size, c.Region(), cfg.Region)
+			ErrSnapshot, sealNumber, point.Size, point.Region(), cfg.Region)
 	}
 
 	refuseRecord := func(_, _ []byte) error { return errors.New("import a snapshot: the store is not empty") }
@@ -102,13 +102,13 @@ func BeginImport(
 	}
 
 	// No certificate covers the number. A false 0 would make this replica believe that it lacks no earlier seal.
-	if c.Size > 1 {
+	if point.Size > 1 {
 		sealNumber = max(sealNumber, 1)
 	}
 	imp.at.Certificate = certificate
 	imp.at.Seal = Seal{
-		Number: sealNumber, Origin: c.Origin, Size: c.Size, Root: c.Root, State: c.State,
-		TimeMillis: c.TimeMillis, Document: c.Document, DocumentDigest: c.DocumentDigest,
+		Number: sealNumber, Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
+		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
 	}
 
 	loader := stateLoader{Import: imp, needed: map[[32]byte]bool{}}

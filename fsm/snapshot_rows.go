@@ -79,7 +79,8 @@ func (imp *Import) verifyRecord(index int64, entry *Entry, note *sessionNote) er
 	var decoded sessionRecord
 	hash := sha256.Sum256(record)
 	if entry.Outcome.Record != hexOf(hash[:]) || imp.enc.dec.Unmarshal(record, &decoded) != nil {
-		return fmt.Errorf("%w: its record of session %q differs from entry %d", ErrSnapshot, entry.Outcome.Session, index)
+		return fmt.Errorf("%w: its record of session %q differs from entry %d",
+			ErrSnapshot, entry.Outcome.Session, index)
 	}
 
 	if !note.Opened {
@@ -159,7 +160,7 @@ func (imp *Import) derive(index int64, data []byte) error {
 }
 
 // link completes the row of a step, as [Machine.writeChange] does.
-func (imp *Import) link(index int64, entry *Entry, r *row) (err error) {
+func (imp *Import) link(index int64, entry *Entry, step *row) (err error) {
 	var note sessionNote
 	key := noteKey(noteSession, entry.Outcome.Session)
 	if _, err := load(imp.enc, imp.txn, key, &note); err != nil {
@@ -167,13 +168,13 @@ func (imp *Import) link(index int64, entry *Entry, r *row) (err error) {
 	}
 
 	if payload := &entry.Envelope.Payload; payload.Action != action.SessionOpen {
-		r.number = uint32(max(note.Number, 1)) //nolint:gosec // a ledger has fewer entries
-		r.previous = note.Previous
-		if r.parent, err = imp.parent(payload.StateHash, note.Previous); err != nil {
+		step.number = uint32(max(note.Number, 1)) //nolint:gosec // a ledger has fewer entries
+		step.previous = note.Previous
+		if step.parent, err = imp.parent(payload.StateHash, note.Previous); err != nil {
 			return err
 		}
-		if r.number%stepEvery == 0 {
-			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(r.number)), indexBytes(index))
+		if step.number%stepEvery == 0 {
+			imp.txn.Set(stepKey(entry.Outcome.Session, uint64(step.number)), indexBytes(index))
 		}
 	}
 
@@ -186,7 +187,7 @@ func (imp *Import) link(index int64, entry *Entry, r *row) (err error) {
 		imp.txn.Set(asParent, indexBytes(index))
 	}
 
-	note.Number = uint64(r.number) + 1
+	note.Number = uint64(step.number) + 1
 	note.Previous = index
 	return save(imp.enc, imp.txn, key, &note)
 }

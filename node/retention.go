@@ -42,6 +42,11 @@ func (n *Node) openRetention() error {
 
 // startRetention starts to write snapshots, to prune and to measure the home.
 func (n *Node) startRetention() error {
+	// Nodes that share their ledgers neither prune nor sync, and thousands of them must not write snapshots.
+	if n.cfg.Memo.OpenMirror != nil {
+		return nil
+	}
+
 	n.pruneTask.Start(pruneFirstDelay, func() time.Duration {
 		n.Prune(n.ctx)
 		return pruneInterval

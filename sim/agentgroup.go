@@ -200,6 +200,22 @@ func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool)
 	return follows
 }
 
+// dropExpiring gives up the sessions and offenders that the region may soon forget.
+func (c *agentGroup) dropExpiring() {
+	expires := func(j *job) bool {
+		if o, prepares := j.script.(*offender); prepares {
+			return c.world.mayExpire(o.openedOn)
+		}
+		return j.session != nil && c.world.mayExpire(j.session.openedOn)
+	}
+
+	c.urgent = slices.DeleteFunc(c.urgent, expires)
+	c.sessions = slices.DeleteFunc(c.sessions, expires)
+	if c.world.mayExpire(c.offender.openedOn) {
+		c.replaceOffender()
+	}
+}
+
 func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
 	return &proof{
 		raw:          e.Canonical(),

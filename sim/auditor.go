@@ -33,6 +33,7 @@ type Auditor struct {
 	valid, bad    *invariantBase
 	equality      *equality
 	conservation  *conservation
+	pruning       *pruning
 	ofTree        []Invariant // at the root of a tree
 
 	mu         sync.Mutex
@@ -93,6 +94,7 @@ func newAuditor(w *World) *Auditor {
 	auditor.bad = &invariantBase{name: InvariantBad, auditor: auditor}
 	auditor.equality = &equality{invariantBase: named(InvariantGini), epochs: settledEpochs}
 	auditor.conservation = &conservation{invariantBase: named(InvariantCredits), holdings: readHoldings}
+	auditor.pruning = &pruning{named(InvariantPruning)}
 	return auditor
 }
 
@@ -104,6 +106,9 @@ func (a *Auditor) Invariants() []Invariant {
 	}
 	if a.world.markets() {
 		all = append(all, a.equality, a.conservation)
+	}
+	if a.world.cfg.prunes {
+		all = append(all, a.pruning)
 	}
 	return append(all, a.ofTree...)
 }

@@ -68,6 +68,12 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
+			"an alarm about an honest region", InvariantPruning, "about the honest region a",
+			func(_ *testing.T, w *World, _ *fsm.Seal) {
+				w.Auditor.watch(w.Leader("b")).Alarm(attest.Alarm{Kind: attest.AlarmForked, Region: "a"})
+			},
+		},
+		{
 			"a certificate of what no ledger has", InvariantReexecution, "no running node holds them",
 			func(t *testing.T, w *World, last *fsm.Seal) {
 				other := *last.Checkpoint()
@@ -246,7 +252,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
-				cfg := Config{Dir: dir, Voters: 1, Seed: 7}
+				cfg := Config{Dir: dir, Voters: 1, Seed: 7, prunes: c.invariant == InvariantPruning}
 				if c.invariant == InvariantGini || c.invariant == InvariantCredits {
 					cfg.Change = markets
 				}

@@ -39,8 +39,9 @@ type sharedSessions struct {
 
 	mu       sync.Mutex
 	sessions [sessionsInUse]struct {
-		id    string
-		steps int
+		id       string
+		steps    int
+		openedOn int64 // see [World.mayExpire]
 	}
 	opened int
 }
@@ -90,12 +91,18 @@ func (c *sharedSessions) replace(slot int) {
 	c.opened++
 	c.sessions[slot].id = fmt.Sprintf("shared-%s-%d", c.region, c.opened)
 	c.sessions[slot].steps = 0
+	c.sessions[slot].openedOn = c.world.days.Load()
 }
 
 func (c *sharedSessions) choose(rng *rand.Rand) (slot int, id string) {
 	slot = rng.IntN(sessionsInUse)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// An operation can take longer than a day, so this needs one more to spare.
+	if c.world.mayExpire(c.sessions[slot].openedOn - 1) {
+		c.replace(slot)
+	}
 	return slot, c.sessions[slot].id
 }
 

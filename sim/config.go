@@ -62,6 +62,7 @@ type Config struct {
 	Logger *slog.Logger // of the nodes; default: none
 
 	configure  func(*Node, *node.Config)             // changes the configuration of a node that starts; may be nil
+	prunes     bool                                  // days pass, and nodes prune; needs ownLedgers
 	ownLedgers bool                                  // nodes share results, but each executes all entries itself
 	rules      []fsm.StateVersion                    // that the auditor knows; nil: those of this program
 	times      func(region int, raft *region.Config) // changes the Raft settings of the region at a position

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -21,10 +22,10 @@ var errCrashed = errors.New("sim: the node has crashed")
 type disk struct {
 	log *raft.InmemStore
 
-	mu       sync.Mutex
-	states   map[string]*store.Memory  // durable and immutable, by identity
-	mirrors  map[string]mirrorPosition // durable mirrors of other regions' ledgers, by directory
-	received int                       // number of states received as files
+	mu      sync.Mutex
+	states  map[string]*store.Memory  // durable and immutable, by identity
+	mirrors map[string]mirrorPosition // durable mirrors of other regions' ledgers, by directory
+	named   int                       // number of states with an identityFile
 }
 
 func newDisk() *disk {
@@ -37,8 +38,9 @@ func newDisk() *disk {
 
 // mount gives one start of a node access to its disk, until the node crashes.
 type mount struct {
-	disk *disk
-	dead atomic.Bool
+	disk   *disk
+	dead   atomic.Bool
+	prunes bool // so state sync may replace any state
 }
 
 func (m *mount) check() error {
@@ -50,32 +52,36 @@ func (m *mount) check() error {
 
 const (
 	receivedFile = "memory.cbor" // checkpoint written by [store.Memory]
-	identityFile = "identity"    // of a received state, because Raft renames its directory
+	identityFile = "identity"    // of a state whose directory Raft or state sync may rename
 )
 
 // identity returns the identity of the state in a directory. It loads a state that another voter has sent as a file.
-func (d *disk) identity(dir string) (string, error) {
-	if _, err := os.Lstat(filepath.Join(dir, receivedFile)); errors.Is(err, os.ErrNotExist) {
-		return dir, nil
-	}
-
+func (m *mount) identity(dir string) (string, error) {
 	path := filepath.Join(dir, identityFile)
 	b, err := os.ReadFile(path) //nolint:gosec // in the simulator's own directory
 	if !errors.Is(err, os.ErrNotExist) {
 		return string(b), err
 	}
 
-	st, err := store.OpenMemory(dir)
+	var st *store.Memory
+	switch _, err = os.Lstat(filepath.Join(dir, receivedFile)); {
+	case !errors.Is(err, os.ErrNotExist):
+		st, err = store.OpenMemory(dir, fsm.Series()...)
+	case m.prunes:
+		err = os.MkdirAll(dir, 0o700)
+	default:
+		return dir, nil // nothing will rename it, so thousands of nodes need no files
+	}
 	if err != nil {
 		return "", err
 	}
 
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	m.disk.mu.Lock()
+	defer m.disk.mu.Unlock()
 
-	d.received++
-	id := "received " + strconv.Itoa(d.received)
-	d.states[id] = st
+	m.disk.named++
+	id := "state " + strconv.Itoa(m.disk.named)
+	m.disk.states[id] = st
 	return id, os.WriteFile(path, []byte(id), 0o600)
 }
 
@@ -84,7 +90,7 @@ func (m *mount) open(dir string) (store.Store, error) {
 		return nil, err
 	}
 
-	id, err := m.disk.identity(dir)
+	id, err := m.identity(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +99,7 @@ func (m *mount) open(dir string) (store.Store, error) {
 	durable := m.disk.states[id]
 	m.disk.mu.Unlock()
 	if durable == nil {
-		return &mounted{store.NewMemory(), m, id}, nil
+		return &mounted{store.NewMemory(fsm.Series()...), m, id}, nil
 	}
 
 	live, err := durable.Clone()
@@ -105,7 +111,7 @@ func (m *mount) remove(dir string) error {
 		return err
 	}
 
-	id, err := m.disk.identity(dir)
+	id, err := m.identity(dir)
 	if err != nil {
 		return err
 	}

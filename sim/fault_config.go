@@ -63,7 +63,7 @@ type kind struct {
 func kinds() map[string]kind {
 	all := map[string]kind{}
 	for _, some := range []map[string]kind{
-		nodeFaults(), voterFaults(), linkFaults(), diskFaults(), regionFaults(), peerFaults(),
+		nodeFaults(), voterFaults(), linkFaults(), diskFaults(), regionFaults(), peerFaults(), dayFaults(),
 	} {
 		maps.Copy(all, some)
 	}

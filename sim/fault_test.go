@@ -149,7 +149,7 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 		late.disk.mu.Lock()
 		defer late.disk.mu.Unlock()
 
-		if late.disk.received == 0 {
+		if late.disk.named == 0 {
 			t.Error("it received no snapshot")
 		}
 	})

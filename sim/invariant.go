@@ -24,6 +24,9 @@ const (
 	InvariantValid         = "valid proofs pass every gate"
 	InvariantBad           = "each bad proof is denied by its own gate"
 
+	// If days pass.
+	InvariantPruning = "pruned is neither forked nor damaged"
+
 	// If a region has a market.
 	InvariantGini    = "Gini within its limit after each epoch"
 	InvariantCredits = "credits conserved"
@@ -35,6 +38,7 @@ func Invariants() []string {
 		InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles,
 		InvariantSessions,
 		InvariantBounds, InvariantProgress, InvariantValid, InvariantBad, InvariantGini, InvariantCredits,
+		InvariantPruning,
 	}
 }
 

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -80,6 +81,9 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 		}
 
 		is, err := root(at)
+		if errors.Is(err, ledger.ErrPruned) {
+			continue // it is compared with the auditor's replica
+		}
 		if err != nil {
 			return fmt.Errorf("root of %d entries of %s: %w", at, region, err)
 		}

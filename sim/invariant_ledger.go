@@ -47,9 +47,10 @@ func (s *survival) audit() error {
 
 // auditLedger looks for acknowledged proofs in one node's ledger. Only the leader must have all of them, because other
 // nodes may lag behind.
-func (s *survival) auditLedger(n *Node, v *fsm.View, proofs []acknowledged, isLeader bool) error {
-	size, err := v.Ledger().Size()
-	if err != nil {
+func (s *survival) auditLedger(holder *Node, v *fsm.View, proofs []acknowledged, isLeader bool) error {
+	size, err1 := v.Ledger().Size()
+	first, err2 := v.Ledger().First()
+	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
 
@@ -58,15 +59,21 @@ func (s *survival) auditLedger(n *Node, v *fsm.View, proofs []acknowledged, isLe
 		if x.index >= size {
 			if isLeader {
 				s.violated("entry %d of %s was acknowledged, but its leader %s has only %d entries",
-					x.index, x.region, n.Name(), size)
+					x.index, x.region, holder.Name(), size)
 			}
 			continue
 		}
 
 		s.checks.Add(1)
-		if err := s.find(v, entries, x); err != nil {
+		var err error
+		if x.index < first {
+			err = s.findPruned(v, first, x)
+		} else {
+			err = s.find(v, entries, x)
+		}
+		if err != nil {
 			s.violated("entry %d of %s was acknowledged, but is lost from the ledger with %d entries at %s: %w",
-				x.index, x.region, size, n.Name(), err)
+				x.index, x.region, size, holder.Name(), err)
 		}
 	}
 	return nil
@@ -93,6 +100,21 @@ func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error 
 
 	s.entries[x.digest] = e.AppendCanonical(nil)
 	return nil
+}
+
+// findPruned is find for an entry before a ledger's first one. The auditor's replica must have it, under the same root.
+func (s *survival) findPruned(v *fsm.View, first int64, x acknowledged) error {
+	return s.auditor.reexecution.read(x.region, func(whole *fsm.View) error {
+		got, err1 := v.Ledger().Root(first)
+		want, err2 := whole.Ledger().Root(first)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		if got != want {
+			return errors.New("the node has pruned other entries")
+		}
+		return s.find(whole, whole.Ledger(), x)
+	})
 }
 
 // reusingReader reads every value into the same buffer, so a value is valid until the next call of Get. The audit of

@@ -21,10 +21,31 @@ type reexecution struct {
 	from     *fsm.View               // has the entries being executed, and the documents that they name
 }
 
-func (r *reexecution) audit() error { return r.auditor.eachRegion(r.auditRegion) }
+func (r *reexecution) audit() error {
+	return r.auditor.eachRegion(func(region string) error { return r.auditRegion(region, true) })
+}
 
-// auditRegion executes the entries that were certified since the last call.
-func (r *reexecution) auditRegion(region string) error {
+// keepUp executes the certified entries that a node can supply now, before they are pruned.
+func (r *reexecution) keepUp() error {
+	return r.auditor.eachRegion(func(region string) error {
+		if replica := r.replicas[region]; replica != nil && replica.Size() >= r.auditor.Certified(region) {
+			return nil
+		}
+		return r.auditRegion(region, false)
+	})
+}
+
+// read calls fn with the auditor's replica of a ledger, or returns [fsm.ErrNotFound] if nothing was certified.
+func (r *reexecution) read(region string, fn func(*fsm.View) error) error {
+	if r.replicas[region] == nil {
+		return fsm.ErrNotFound
+	}
+	return fsm.WithView(r.replicas[region], fn)
+}
+
+// auditRegion executes the entries that were certified since the last call. Once the faults are healed, some node must
+// have them.
+func (r *reexecution) auditRegion(region string, healed bool) error {
 	newest := r.auditor.Certified(region)
 	if newest == 0 {
 		return nil
@@ -56,8 +77,9 @@ func (r *reexecution) auditRegion(region string) error {
 	found := false
 	err := r.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
 		up++
-		if found || !r.holds(v, region, newest) {
-			return nil
+		first, err := v.Ledger().First()
+		if err != nil || found || first > replica.Size() || !r.holds(v, region, newest) {
+			return err
 		}
 		found = true
 		if err := r.auditor.contradiction.prefixes(region, newest, v.Ledger().Root); err != nil {
@@ -68,7 +90,7 @@ func (r *reexecution) auditRegion(region string) error {
 		}
 		return r.execute(replica, v, region, newest)
 	})
-	if err == nil && up > 0 && !found {
+	if err == nil && healed && up > 0 && !found {
 		r.violated("%d entries of %s are attested, but no running node holds them", newest, region)
 	}
 	return err
@@ -97,7 +119,7 @@ func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
 
 // sealFrom returns the first seal of at least size entries.
 func sealFrom(v *fsm.View, size int64) (*fsm.Seal, error) {
-	number, err := v.SealFrom(size)
+	number, err := v.SealCovering(size)
 	if err != nil {
 		return nil, err
 	}

@@ -106,7 +106,7 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 	err = leader.read(func(v *fsm.View) error {
 		ok = true
 		for _, p := range h.pending {
-			r, err := v.Receipt(p.digest)
+			r, err := s.receipt(v, p.digest)
 			if errors.Is(err, fsm.ErrNotFound) {
 				continue
 			}
@@ -124,4 +124,16 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 	})
 
 	return history, ok, err
+}
+
+// receipt looks for a proof in a ledger, and among the entries that it may have pruned.
+func (s *sessions) receipt(v *fsm.View, digest [32]byte) (fsm.Receipt, error) {
+	found, err := v.Receipt(digest)
+	if errors.Is(err, fsm.ErrNotFound) && v.Horizon() > 0 {
+		err = s.auditor.reexecution.read(v.Region(), func(whole *fsm.View) error {
+			found, err = whole.Receipt(digest)
+			return err
+		})
+	}
+	return found, err
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
@@ -83,7 +84,7 @@ func (n *Node) Start(ctx context.Context) error {
 
 	n.closing.Wait()
 	n.starts++
-	n.mount = &mount{disk: n.disk}
+	n.mount = &mount{disk: n.disk, prunes: n.world.cfg.prunes}
 	env := &nodeEnv{node: n, mount: n.mount}
 	var raft region.Config
 	n.world.cfg.times(slices.Index(n.world.names, n.Region), &raft)
@@ -110,6 +111,10 @@ func (n *Node) Start(ctx context.Context) error {
 	cfg.Hooks.Pattern = func() { n.patterns.Add(1) }
 	if n.world.cfg.Laptops > 0 {
 		cfg.HTTP = node.HTTPInMemory
+	}
+	if n.world.cfg.prunes {
+		cfg.Keep = n.keep()
+		cfg.Archive = retention.NoArchive
 	}
 	if !n.world.cfg.NoMemo {
 		cfg.Memo = n.world.memo.functions(env.mount, n.world.sharesLedgers())

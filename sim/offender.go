@@ -126,6 +126,7 @@ type offender struct {
 	stage              int // of its preparation
 	head               string
 	offenses, measured int
+	openedOn           int64 // see [World.mayExpire]
 }
 
 // Stages of an offender's preparation.
@@ -145,6 +146,7 @@ func (c *agentGroup) replaceOffender() {
 	c.offender = &offender{
 		agentGroup: c,
 		number:     number,
+		openedOn:   c.world.days.Load(),
 		agent:      c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
 	}
 	c.urgent.push(&job{script: c.offender, home: &c.urgent})

@@ -26,6 +26,7 @@ const (
 	livenessDefault    = time.Minute
 	sealMin            = 100 * time.Millisecond
 	FaultsMax          = 1000
+	pruningNodesMax    = 1000
 )
 
 // Plan describes a run: a federation, its workload, and the faults. Two runs of a plan differ only in how Go schedules
@@ -80,6 +81,11 @@ type Expect struct {
 
 func (p Plan) withDefaults() Plan {
 	p.Config = p.Config.withDefaults()
+	if p.prunes() {
+		p.Config.prunes = true
+		p.Config.ownLedgers = true // each node prunes at a time of its own
+	}
+
 	w := &p.Work
 	w.Turns = cmp.Or(w.Turns, turnsDefault)
 	w.Rate = cmp.Or(w.Rate, proofRateDefault)
@@ -109,6 +115,9 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: Seal is %v, want at least %v", p.Seal, sealMin)
 	case p.turn() == 0:
 		return fmt.Errorf("sim: Work.Duration is %v, which is too short for %d turns", w.Duration, w.Turns)
+	case p.Config.prunes && (p.isTree() || p.Config.nodes() > pruningNodesMax):
+		return fmt.Errorf("days can pass only in one federation of at most %d nodes, which then share no ledgers",
+			pruningNodesMax)
 	case len(p.Faults) > FaultsMax:
 		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
 	}
@@ -150,7 +159,7 @@ func (p Plan) sealInterval(number int) time.Duration {
 		return p.Seal / 2
 	case p.Seal > 0:
 		return p.Seal
-	case p.isTree():
+	case p.isTree(), p.Config.prunes:
 		return time.Second
 	case len(p.Faults) > 0:
 		return max(time.Second, p.turn())
@@ -248,11 +257,13 @@ func Swarm(seed uint64) (Plan, error) {
 		}
 
 		at := swarmCalm + time.Duration(rng.Int64N(int64(swarmDuration-2*swarmCalm)))
-		plan.Faults = append(plan.Faults, Planned{
-			From:  at,
-			Until: at + time.Second + time.Duration(rng.Int64N(int64(10*time.Second))),
-			Fault: fault,
-		})
+		lasts := time.Second + time.Duration(rng.Int64N(int64(10*time.Second)))
+		if fault.passesDays() {
+			// It begins early, so that other faults meet nodes that have pruned or are syncing.
+			at /= 2
+			lasts += pruneTime
+		}
+		plan.Faults = append(plan.Faults, Planned{From: at, Until: at + lasts, Fault: fault})
 	}
 
 	return plan, nil

@@ -144,7 +144,7 @@ func TestScenariosAreThere(t *testing.T) {
 		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
 		"founders", "slow-disk", "clock-skew", "equivocation", "rewrite",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
-		"soak", "day", "market", "tree", "laptops",
+		"soak", "day", "market", "tree", "laptops", "retention",
 	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)
@@ -156,6 +156,9 @@ func TestScenariosAreThere(t *testing.T) {
 func TestScenarioFiles(t *testing.T) {
 	const head = "name: x\nsmall: {regions: 4, duration: 10s}\nlarge: {regions: 4, duration: 10s}\n"
 	for name, c := range map[string]struct{ text, want string }{
+		"days among too many nodes": {
+			"large: {nodes: 1001, regions: 4}\nfaults: [{kind: prune}]\n", "at most 1000 nodes",
+		},
 		"an unknown field": {head + "surprise: 1\n", "line 4: field surprise not found"},
 		"an unknown field in a list": {
 			head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n", "line 6: field when not found",

@@ -24,6 +24,7 @@ func (c *agentGroup) session() *job {
 		agentGroup: c,
 		agent:      c.agents[c.draw.IntN(len(c.agents))],
 		id:         fmt.Sprintf("w%d", c.opened),
+		openedOn:   c.world.days.Load(),
 		steps:      []session.State{session.Init},
 	}
 
@@ -77,6 +78,8 @@ type agentSession struct {
 	id    string
 	steps []session.State // not accepted yet; Init opens the session
 	chain client.Chain[*proof]
+
+	openedOn int64 // see [World.mayExpire]
 }
 
 // sign signs up to n steps, unless earlier ones are still undecided. It returns the proofs to send.

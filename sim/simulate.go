@@ -199,6 +199,9 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 
 	cfg.Change = func(d *federation.Document) {
 		governed(d)
+		if cfg.prunes {
+			d.Constitution.Limits.HistoryDays = keptDays
+		}
 		r.plan.Config.Change(d)
 	}
 	cfg.times = r.plan.times
@@ -338,6 +341,9 @@ func (r *run) safety(ctx context.Context) error {
 		if _, err := r.world.advanceSuccessions(ctx); err != nil {
 			return err
 		}
+		if err := r.world.advanceDays(ctx); err != nil {
+			return err
+		}
 
 		r.work.submit(ctx, at)
 		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
@@ -426,6 +432,9 @@ func (r *run) liveness(ctx context.Context) error {
 			next += time.Second
 			r.sample()
 		}
+		if err := r.world.advanceDays(ctx); err != nil {
+			return false, err
+		}
 		if replaced, err := r.world.advanceSuccessions(ctx); !replaced || !r.work.idle() {
 			return false, err
 		}
@@ -502,6 +511,10 @@ func (w *World) caughtUp() (bool, error) {
 		if n.Running().NotReady() != "" {
 			return false, n.Running().Failure()
 		}
+	}
+
+	if w.cfg.prunes {
+		return w.Auditor.pruning.synced()
 	}
 	return true, nil
 }

@@ -191,8 +191,11 @@ func (k *work) tradeEvery() int {
 }
 
 // next returns the job that sends a region's next request.
-func (k *work) next(c *agentGroup) *job {
-	if j := c.urgent.pop(); j != nil {
+func (k *work) next(group *agentGroup) *job {
+	if k.world.cfg.prunes {
+		group.dropExpiring()
+	}
+	if j := group.urgent.pop(); j != nil {
 		return j
 	}
 
@@ -201,21 +204,21 @@ func (k *work) next(c *agentGroup) *job {
 		all := gates()
 		for i := range all { // the gates take turns; one that cannot be tried now is left out
 			turn := (k.plan.Work.firstGate + k.bad + i) % len(all)
-			if j := c.offend(&all[turn], k.clocksWrong); j != nil {
+			if j := group.offend(&all[turn], k.clocksWrong); j != nil {
 				k.bad++
-				c.tally.proofs.Bad++
+				group.tally.proofs.Bad++
 				return j
 			}
 		}
 	}
 
-	if every := k.tradeEvery(); k.sent%every == every-1 && c.licensed() {
-		if j := c.trades.pop(); j != nil {
+	if every := k.tradeEvery(); k.sent%every == every-1 && group.licensed() {
+		if j := group.trades.pop(); j != nil {
 			return j
 		}
 	}
 
-	return c.session()
+	return group.session()
 }
 
 // answered counts an answer, and lets the auditor check it.

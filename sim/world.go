@@ -40,6 +40,10 @@ type World struct {
 	proofs  int
 	leaped  atomic.Int64 // nanoseconds by which all wall clocks have leaped forward
 
+	days    atomic.Int64 // that have passed by the [dayFaults]
+	nextDay time.Time
+	aging   []*aging // days pass while there are any
+
 	faultsBegun int
 	successions map[string]*succession // by region; complete ones stay
 	partitions  map[string]func(from, to *Node) bool

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/offline"
@@ -137,13 +139,13 @@ func newRestoreCommand() *cobra.Command {
 		Use:   "restore DIR --data-dir HOME",
 		Short: "Make a node from a backup",
 		Args:  takes("the directory of a backup"),
-		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit
-does.
+		Long: `restore creates the home of a new member from a backup. It verifies the newest snapshot, and executes the
+entries after it. Those before the snapshot's horizon stay only in the backup: keep it, and name it with --archive.
 
 If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
 region can continue from this home: "bizra region recover". What the region recorded after the backup is lost then.
 
-It can do without hashes, older certificates and texts that are damaged, and says so.
+It can do without snapshots, hashes, older certificates and texts that are damaged, and says so.
 
 HOME must be empty or missing, or be the home of a member that has never run.`,
 		Example: `  bizra ledger restore /backup/eu --data-dir eu-4
@@ -188,6 +190,10 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	onDamage := func(err error) {
+		if errors.Is(err, snapshot.ErrInvalid) {
+			note(cmd, "%v", err)
+			return
+		}
 		note(cmd, "%v\nTrying again with only the entries, the documents and the newest certificate.", err)
 	}
 	bar := newProgress(cmd, "restoring", sizeUnknown, false)

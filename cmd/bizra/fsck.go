@@ -55,6 +55,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	result := struct {
 		Home     string `json:"home"`
 		Entries  int64  `json:"entries"`
+		From     int64  `json:"reexecuted_from"`
 		Sessions int64  `json:"sessions"`
 		Agents   int64  `json:"agents"`
 		Seals    int64  `json:"seals"`
@@ -64,6 +65,7 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	}{
 		Home:     opts.home,
 		Entries:  report.Entries,
+		From:     report.From,
 		Sessions: report.Sessions,
 		Agents:   report.Agents,
 		Seals:    report.Seals,
@@ -77,8 +79,12 @@ func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 		checked = fmt.Sprintf("the mirror of region %s in %s", opts.mirrorOf, checked)
 	}
 
+	if report.From > 0 {
+		note(cmd, "This ledger is pruned, and execution can begin only at a snapshot. The first %s were not executed "+
+			"again: `bizra ledger audit --backup DIR` does that with the archive.", entries(report.From))
+	}
 	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n",
-		checked, entries(report.Entries),
+		checked, entries(report.Entries-report.From),
 		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
 		format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
 }

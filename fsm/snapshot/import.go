@@ -26,11 +26,28 @@ const feedBytes = 1 << 20
 // certificate, starting from cfg.Own. If that document is newer than the snapshot, it asks cfg.Document for the
 // versions between them, and checks their digests. After an error, such as [ErrInvalid], discard the store.
 func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader) (*fsm.Import, error) {
+	r := newReader(file)
+	info, err := r.verifyHeader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	imp, err := fsm.BeginImport(ctx, st, cfg, info.Certificate, info.sealNumber, r.records)
+	if err != nil {
+		return nil, err
+	}
+	if want, _ := imp.Next(); want.First != info.First() {
+		return nil, fmt.Errorf("%w: it claims to begin at entry %d, not at %d", ErrInvalid, info.First(), want.First)
+	}
+	return imp, nil
+}
+
+// verifyHeader reads a file up to its first record, and verifies its certificate.
+func (r *reader) verifyHeader(ctx context.Context, cfg fsm.Config) (*Info, error) {
 	if cfg.Own == nil {
 		return nil, errors.New("import a snapshot: there is no federation document to verify it with")
 	}
 
-	r := newReader(file)
 	info, err := r.header()
 	if err != nil {
 		return nil, err
@@ -51,15 +68,17 @@ func Import(ctx context.Context, st store.Store, cfg fsm.Config, file io.Reader)
 	if err := documents.verify(); err != nil {
 		return nil, fmt.Errorf("%w: its certificate: %w", ErrInvalid, err)
 	}
+	return &info, nil
+}
 
-	imp, err := fsm.BeginImport(ctx, st, cfg, info.Certificate, info.sealNumber, r.records)
+// Verify verifies only the certificate of the folder's snapshot of a size, as [Import] does.
+func (f *Folder) Verify(ctx context.Context, size int64, cfg fsm.Config) error {
+	file, err := f.Open(size)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if want, _ := imp.Next(); want.First != info.First() {
-		return nil, fmt.Errorf("%w: it claims to begin at entry %d, not at %d", ErrInvalid, info.First(), want.First)
-	}
-	return imp, nil
+	_, err = newReader(file).verifyHeader(ctx, cfg)
+	return errors.Join(err, file.Close())
 }
 
 // Feed gives an import all that it wants from one source, and finishes it.

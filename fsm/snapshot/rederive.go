@@ -41,7 +41,9 @@ func (f *Folder) importOlder(
 	if err != nil {
 		return err
 	}
-	cfg.Own, err = fsm.Query(machine, func(v *fsm.View) (*federation.Document, error) { return v.DocumentAt(older.Size) })
+	cfg.Own, err = fsm.Query(machine, func(v *fsm.View) (*federation.Document, error) {
+		return v.DocumentAt(older.Size)
+	})
 	if err := errors.Join(err, machine.Close()); err != nil {
 		return err
 	}

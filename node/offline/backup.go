@@ -25,16 +25,17 @@ func RestoreOrSalvage(
 	damaged func(error),
 	trusted ...*federation.Document,
 ) (audit.Report, error) {
-	report, err := Restore(ctx, dir, from, progress, trusted...)
+	source := Backup{Source: from, Snapshots: from.Snapshots(), Progress: progress, Damaged: damaged}
+	report, err := Restore(ctx, dir, source, trusted...)
 	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
 	}
 	damaged(err)
-	salvaged, err := from.Salvage(ctx)
+	source.Source, err = from.Salvage(ctx)
 	if err != nil {
 		return report, err
 	}
-	return Restore(ctx, dir, salvaged, progress, trusted...)
+	return Restore(ctx, dir, source, trusted...)
 }
 
 // Audit is [audit.Run] with a store in a folder, where the next audit continues. If dir is "", it uses a temporary one.

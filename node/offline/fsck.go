@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/home"
 )
@@ -23,7 +24,7 @@ type FsckReport struct {
 
 // Fsck executes every entry of a home again, and compares the root, the state and all sessions with those on the
 // disk. The node must not be running. Fsck does not change the home; it writes to a temporary directory below
-// scratch.
+// scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
 func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
 	h, err := home.Open(dir)
 	if err != nil {
@@ -103,7 +104,9 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 	if report.Applied, err = fsm.CheckApplied(ctx, st, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
-	if report.Rederived, err = fsm.Rederive(ctx, st, again, cfg, progress); err != nil {
+
+	snapshots := snapshot.NewFolder(snapshot.DirOf(report.Folder))
+	if report.Rederived, err = snapshots.Rederive(ctx, st, again, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
 	return nil

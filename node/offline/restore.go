@@ -10,22 +10,29 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
-// Restore executes every entry of a backup, and makes the result the state of a new member. The member can then follow
-// its region, or the region can continue with it ([OpenRecovery]). If Restore is interrupted, the next call continues.
+// Backup is what [Restore] reads, and to whom it reports.
+type Backup struct {
+	Source    audit.Source
+	Snapshots *snapshot.Folder
+	Progress  func(done, total int64)
+	Damaged   func(error) // called for each snapshot that is not valid
+}
+
+// Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
+// the entries after it. The member can then follow its region, or the region can continue with it ([OpenRecovery]). If
+// Restore is interrupted, the next call continues.
 //
 // The document of the home, and each trusted one, must have been in force in the ledger.
 func Restore(
-	ctx context.Context,
-	dir string,
-	backup audit.Source,
-	progress func(done, total int64),
-	trusted ...*federation.Document,
+	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,
 ) (report audit.Report, err error) {
 	locked, err := home.Lock(dir)
 	if err != nil {
@@ -42,35 +49,47 @@ func Restore(
 		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
 	}
 
-	st, err := pebblestore.Open(locked.Path(home.FolderRestoring), pebblestore.Options{
+	storeDir := locked.Path(home.FolderRestoring)
+	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
+	if locked.Document != nil {
+		start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
+		if err := start.importNewest(ctx); err != nil {
+			return report, err
+		}
+	}
+
+	// Only the first audit has entries to execute.
+	for _, doc := range trusted {
+		if err := withStore(storeDir, func(st store.Store) (err error) {
+			cfg := audit.Config{Source: from.Source, Store: st, Document: doc, Progress: from.Progress}
+			report, err = audit.Run(ctx, cfg)
+			return err
+		}); err != nil {
+			return report, err
+		}
+	}
+
+	if report.Region != locked.Identity.Region {
+		return report, fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
+			report.Region, dir, locked.Identity.Region)
+	}
+
+	// The state gets its final name only now, so that no node starts with a part of it.
+	if err := os.Rename(storeDir, locked.Path(home.FolderFollow)); err != nil {
+		return report, fmt.Errorf("restore: %w", err)
+	}
+	return report, durable.SyncDirs(dir)
+}
+
+// withStore calls use with the store in a directory, and makes its changes durable.
+func withStore(dir string, use func(store.Store) error) error {
+	st, err := pebblestore.Open(dir, pebblestore.Options{
 		Series:        fsm.Series(),
 		MemTableBytes: pebblestore.BusyMemTableBytes,
 		Logger:        slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
-		return report, fmt.Errorf("restore: %w", err)
+		return fmt.Errorf("restore: %w", err)
 	}
-
-	// Only the first audit has entries to execute.
-	for _, d := range slices.Concat(trusted, []*federation.Document{locked.Document}) {
-		report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: d, Progress: progress})
-		if err != nil {
-			break
-		}
-	}
-
-	if err == nil && report.Region != locked.Identity.Region {
-		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
-			report.Region, dir, locked.Identity.Region)
-	}
-
-	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
-		return report, err
-	}
-
-	// The state gets its final name only now, so that no node starts with a part of it.
-	if err := os.Rename(locked.Path(home.FolderRestoring), locked.Path(home.FolderFollow)); err != nil {
-		return report, fmt.Errorf("restore: %w", err)
-	}
-	return report, durable.SyncDirs(dir)
+	return errors.Join(use(st), st.Sync(), st.Close())
 }

@@ -123,11 +123,16 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 }
 
 // Hashes returns the leaf hashes of a bundle of entries by its number. It needs no token.
-func (t *Tiles) Hashes(number int64) (hashes []tlog.Hash, err error) {
+func (t *Tiles) Hashes(number int64) ([]tlog.Hash, error) {
 	indexes := make([]int64, EntriesTile(number, t.tree.N).W)
 	for i := range indexes {
 		indexes[i] = tlog.StoredHashIndex(0, number*torchwood.TileWidth+int64(i))
 	}
+	return t.ReadHashes(indexes)
+}
+
+// ReadHashes implements [tlog.HashReader].
+func (t *Tiles) ReadHashes(indexes []int64) (hashes []tlog.Hash, err error) {
 	err = t.reading(func(r tlog.HashReader) error {
 		hashes, err = r.ReadHashes(indexes)
 		return err

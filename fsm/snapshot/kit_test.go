@@ -1,0 +1,205 @@
+package snapshot
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+)
+
+func quiet(string, int64, int64) {}
+
+func must(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newStore() *store.Memory { return store.NewMemory(fsm.Series()...) }
+
+// origin is a region of which snapshots are made.
+type origin struct {
+	*fsm.Machine
+	t               testing.TB
+	st              *store.Memory
+	cfg             fsm.Config // with the first document
+	fed             *fsmtest.Federation
+	agent, operator *fsmtest.Sender
+	folder          *Folder
+	now             int64
+	index           uint64
+	heads           map[string]string // by session
+	steps           map[string]int
+}
+
+func newOrigin(t testing.TB) *origin {
+	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient, fsmtest.Market, fsmtest.ShortHistory)
+	versions := append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.NewestStateVersion + 1})
+	o := &origin{
+		t: t, st: newStore(), fed: fed, folder: NewFolder(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
+		cfg:   fsm.Config{Region: "a", Own: fed.Document, StateVersions: versions},
+		agent: fed.Agent("alice", 0), operator: fed.Operator("a", 0),
+		heads: map[string]string{}, steps: map[string]int{},
+	}
+	o.restart()
+	o.apply(fsm.EncodeGenesis(o.now, fed.Document.Canonical()))
+	return o
+}
+
+// newAged returns a region whose horizon is beyond the first tile. Before it are a new document, a new state version
+// and an erasure. Sessions end before it, cross it, fork after it, and reuse an expired id.
+func newAged(t testing.TB) *origin {
+	o := newOrigin(t)
+	o.walk("expired", 3)
+	o.walk("reused", 70)
+	o.walk("long", 170)
+	o.submit(o.operator, action.TextErase, map[string]any{"region": "a", "session": "expired"}, "")
+	o.adopt()
+	o.apply(fsm.EncodeRaise(o.now, fsm.NewestStateVersion+1, "test"))
+	o.walk("reused", 20)
+
+	for range 4 {
+		o.nextDay()
+		o.walk("long", 8)
+	}
+
+	fork := o.heads["long"]
+	branch := o.submit(o.agent, action.SessionBranch, map[string]any{"session": "long", "name": "b"}, fork)
+	o.walk("long", 1)
+	o.heads["long"] = branch
+	o.steps["long"] = 0
+
+	delete(o.heads, "reused")
+	o.walk("reused", 2)
+	o.certify()
+	return o
+}
+
+func (o *origin) restart() {
+	var err error
+	o.Machine, err = fsm.Open(o.st, o.cfg)
+	must(o.t, err)
+}
+
+func (o *origin) log() ledger.View { return ledger.View{Reader: o.st} }
+
+func (o *origin) apply(command []byte) fsm.Result {
+	o.t.Helper()
+	o.index++
+	results, err := o.Apply([]fsm.Command{{Index: o.index, Term: 1, Data: command}})
+	must(o.t, err)
+	for _, r := range results[0].Receipts {
+		if !r.Accepted() {
+			o.t.Fatalf("%s was denied: %s", r.Action, r.Message())
+		}
+	}
+	return results[0]
+}
+
+func (o *origin) sign(by *fsmtest.Sender, name string, data map[string]any, head string) *pci.Envelope {
+	by.NowMillis = o.now
+	by.Follow(o.fed.Document)
+	return by.Sign(name, data, head)
+}
+
+func (o *origin) submit(by *fsmtest.Sender, name string, data map[string]any, head string) (newHead string) {
+	o.t.Helper()
+	return o.apply(fsm.EncodeProofs(o.now, [][]byte{o.sign(by, name, data, head).Canonical()})).Receipts[0].Head
+}
+
+// walk takes steps in a session, which it opens if necessary.
+func (o *origin) walk(id string, steps int) {
+	o.t.Helper()
+	if o.heads[id] == "" {
+		o.heads[id] = o.submit(o.agent, action.SessionOpen, map[string]any{"region": "a", "session": id}, "")
+		o.steps[id] = 0
+	}
+
+	round := []string{"active", "computing", "validated", "committed"}
+	for range steps {
+		data := fsmtest.Transition(id, round[o.steps[id]%len(round)], "input", fmt.Sprint(o.index))
+		o.heads[id] = o.submit(o.agent, action.SessionTransition, data, o.heads[id])
+		o.steps[id]++
+	}
+}
+
+func (o *origin) adopt() {
+	next := o.fed.Next(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute++ })
+	proof := o.sign(o.operator, action.FederationAdopt, next.Adopts(), "")
+	o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical()))
+	o.fed = next
+}
+
+// certify certifies all entries, and updates the folder.
+func (o *origin) certify() []Info {
+	if seal := o.apply(fsm.EncodeSeal()).Seal; seal != nil {
+		o.apply(o.fed.Certify(seal))
+	}
+	list, err := o.folder.Update(o.t.Context(), o)
+	must(o.t, err)
+	return list
+}
+
+func (o *origin) nextDay() {
+	o.certify()
+	o.now += fsmtest.DayMillis
+}
+
+func (o *origin) file() []byte {
+	var file bytes.Buffer
+	must(o.t, fsm.WithView(o, func(v *fsm.View) error { return Write(o.t.Context(), &file, v) }))
+	return file.Bytes()
+}
+
+// importInto imports a file with the origin's entries.
+func (o *origin) importInto(st store.Store, cfg fsm.Config, file []byte) error {
+	imp, err := Import(o.t.Context(), st, cfg, bytes.NewReader(file))
+	if err != nil {
+		return err
+	}
+	return Feed(o.t.Context(), imp, o.log(), quiet)
+}
+
+// requireEqual compares an imported store with the origin's, record by record.
+func (o *origin) requireEqual(imported *store.Memory) {
+	o.t.Helper()
+	must(o.t, fsm.Check(o.t.Context(), imported, o.cfg, quiet))
+	_, err := fsm.Rederive(o.t.Context(), o.st, imported, o.cfg, quiet)
+	must(o.t, err)
+}
+
+type frame struct {
+	kind       byte
+	key, value []byte
+}
+
+// framesOf returns the frames of a file without the last one.
+func framesOf(t testing.TB, file []byte) (frames []frame) {
+	for r := newReader(bytes.NewReader(file)); ; {
+		must(t, r.next())
+		if r.kind == frameEnd {
+			return frames
+		}
+		frames = append(frames, frame{r.kind, r.key, r.value})
+	}
+}
+
+// fileOf returns a file with a correct checksum, as a forger would make it.
+func fileOf(t testing.TB, frames []frame) []byte {
+	var file bytes.Buffer
+	w := newWriter(&file)
+	for _, f := range frames {
+		must(t, w.frame(f.kind, f.key, f.value))
+	}
+	must(t, w.end())
+	return file.Bytes()
+}

@@ -1,0 +1,81 @@
+package sim
+
+import (
+	"maps"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// pruning checks that honest nodes take no pruned ledger for a forked or a damaged one. None of them accuses an honest
+// region or stops, and none deletes what execution may still read.
+type pruning struct{ invariantBase }
+
+// pruned checks the status of a node after it has pruned.
+func (p *pruning) pruned(n *Node, status wire.RetentionStatus) {
+	p.checks.Add(1)
+	if status.WaitsFor == wire.WaitsForStore && n.honest() && n.fault.Load() == nil {
+		p.violated("%s cannot prune its healthy store: %s", n.Name(), status.Reason)
+	}
+}
+
+func (p *pruning) audit() error {
+	p.auditAlarms()
+	for _, n := range p.auditor.world.All() {
+		if up := n.Running(); up != nil && n.honest() && up.Failure() != nil {
+			p.violated("%s has stopped: %w", n.Name(), up.Failure())
+		}
+	}
+
+	return p.auditor.eachRegion(func(region string) error {
+		return p.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
+			p.checks.Add(1)
+			first, err := v.Ledger().First()
+			if first > v.Horizon() {
+				p.violated("%s has pruned %s up to entry %d, beyond its horizon at %d",
+					n.Name(), region, first, v.Horizon())
+			}
+			return err
+		})
+	})
+}
+
+func (p *pruning) auditAlarms() {
+	p.auditor.mu.Lock()
+	raised := maps.Clone(p.auditor.raised)
+	p.auditor.mu.Unlock()
+
+	w := p.auditor.world
+	for alarm, first := range raised {
+		// A refusal is reported by both sides. Only the one that refuses is known to be honest.
+		if alarm.kind != attest.AlarmRefused && !w.isByzantine(alarm.by) && !w.isByzantine(alarm.about) {
+			p.violated("%s raised the alarm %q about the honest region %s: %s",
+				alarm.by, alarm.kind, alarm.about, first.detail)
+		}
+	}
+}
+
+// synced reports whether every replica of an honest region has reached the horizon of the others. One that has not may
+// be waiting for entries that are gone.
+func (p *pruning) synced() (all bool, err error) {
+	all = true
+	err = p.auditor.eachRegion(func(region string) error {
+		if p.auditor.world.isByzantine(region) {
+			return nil
+		}
+
+		horizon := int64(0)
+		shortest := ledger.SizeMax
+		err := p.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
+			size, err := v.Ledger().Size()
+			shortest = min(shortest, size)
+			horizon = max(horizon, v.Horizon())
+			return err
+		})
+		all = all && shortest >= horizon
+		return err
+	})
+	return all, err
+}
