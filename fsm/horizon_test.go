@@ -12,6 +12,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -35,6 +37,19 @@ func (r *rig) pruneThePast(agents ...*fsmtest.Sender) {
 
 	size := r.size()
 	r.workDays(3, agents...)
+	r.pruneTo(size)
+}
+
+// pruneTo moves the machine to a store that can be cut, and prunes it.
+func (r *rig) pruneTo(size int64) {
+	r.t.Helper()
+	records := storetest.Records(r.t, r.st, nil, nil)
+	r.st = store.NewMemory(fsm.Series()...)
+	if err := r.st.Commit(records); err != nil {
+		r.t.Fatal(err)
+	}
+
+	r.open()
 	r.sealed()
 	err := r.m.Prune(r.t.Context(), size)
 	if first, _ := r.view().Ledger().First(); err != nil || first != size {
@@ -255,10 +270,7 @@ func TestHorizonShortensTheHistoryOfASession(t *testing.T) {
 		last = r.want(pci.Success, alice.Sign(action.SessionTransition, to("s", states[n%4]), last.Head))
 	}
 
-	r.sealed()
-	if err := r.m.Prune(t.Context(), r.size()); err != nil {
-		t.Fatal(err)
-	}
+	r.pruneTo(256)
 	steps, err := r.view().History("s", 0, 5)
 	if err != nil || len(steps) != 5 || steps[0].Index != 256 || steps[0].Number != 256-opened {
 		t.Errorf("the history is %+v (%v), want 5 steps from entry 256 on", steps, err)

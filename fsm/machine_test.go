@@ -28,7 +28,7 @@ type rig struct {
 
 func newRig(t testing.TB, fed *fsmtest.Federation) *rig {
 	t.Helper()
-	r := &rig{t: t, fed: fed, st: store.NewMemory(fsm.Series()...), now: start}
+	r := &rig{t: t, fed: fed, st: store.NewMemory(), now: start}
 	r.open()
 	r.apply(fsm.EncodeGenesis(r.now, fed.Document.Canonical()))
 	return r

@@ -36,7 +36,7 @@ func TestDefault(t *testing.T) {
 	if c.Limits != (constitution.Limits{
 		RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
 		ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
-HistoryDays: 30, MemoriesPerOwner: 100_000,
+		HistoryDays: 30, MemoriesPerOwner: 100_000,
 	}) {
 		t.Errorf("limits %+v", c.Limits)
 	}
@@ -100,7 +100,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 
 	const canonical = `{"breaker":{"after":12,"mute_after":6,"mute_below":0.17,"mute_ms":300000,"mute_ms_max":3600000,"probation_failures":2,"restore_above":0.5,"throttle_below":0.2,"throttled_per_minute":6},` +
 		`"composite":{"rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
-		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
+		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"history_days":30,"memories_per_owner":100000,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
 		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"pass_rate_after":20,"pass_rate_margin":0.1,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
 
@@ -311,8 +311,8 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				ProofsPerDay:             quota.Draw(rt, "proofs a day"),
 				BytesPerMinute:           quota.Draw(rt, "bytes a minute"),
 				BytesPerDay:              1 << 50,
-HistoryDays: rapid.Int64Range(2, 3650).Draw(rt, "history"),
-MemoriesPerOwner: quota.Draw(rt, "memories"),
+				HistoryDays:              rapid.Int64Range(2, 3650).Draw(rt, "history"),
+				MemoriesPerOwner:         quota.Draw(rt, "memories"),
 			},
 			Breaker: constitution.Breaker{
 				After:              1,
