@@ -124,8 +124,8 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 	return r.Confirm(ctx, v) // a member may have newer entries from an untrusted peer
 }
 
-// Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] if
-// it cannot find out.
+// Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
+// [fsm.ErrPruned] if it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	here, err := PrefixOf(v, 0)
 	if err != nil {
@@ -151,7 +151,8 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 }
 
 // RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
-// the nearest voter first, and the leader if that voter is behind or does not answer.
+// the nearest voter first, and the leader if that voter is behind or does not answer. It returns [fsm.ErrPruned] if
+// the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
 	if near := r.firstChoice(); near != "" {
 		want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true})
@@ -187,8 +188,8 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 	asked := map[peer.ID]int{}
 	for {
 		want, hint, err = r.tryReadIndex(ctx, hint, asked, req)
-		if err == nil {
-			return want, nil
+		if err == nil || errors.Is(err, fsm.ErrPruned) {
+			return want, err
 		}
 		if periodic.Sleep(ctx, retryInterval) != nil {
 			return want, fmt.Errorf("%w: %w", ErrNoLeader, err)

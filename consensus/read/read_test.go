@@ -106,6 +106,21 @@ func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
 	})
 }
 
+func TestPrunedPrefixIsNeitherADifferenceNorALostLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		voters := testregion.NewForgetful(t, "a")
+		voters.CertifiedDay(2)
+		old := voters.View()
+		voters.OutliveHashes()
+
+		r := memberOf(t, voters.Machine, voters.Machine)
+		r.OnDiffers = func(err error) { t.Errorf("reported a difference: %v", err) }
+		if err := r.Confirm(t.Context(), old); !errors.Is(err, fsm.ErrPruned) || errors.Is(err, ErrNoLeader) {
+			t.Errorf("confirming a ledger that is older than the voters' hashes: %v, want only ErrPruned", err)
+		}
+	})
+}
+
 // FuzzRequest checks that a voter answers only requests of the known version, and never with more entries than it has.
 func FuzzRequest(f *testing.F) {
 	testhosts.Seed(f, &request{Version: version}, &request{Version: version, Size: 1 << 40, Applied: true}, &request{Version: version, Size: -1}, &request{})

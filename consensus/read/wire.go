@@ -2,6 +2,7 @@ package read
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -38,6 +39,7 @@ type response struct {
 	Leader   string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
 	Size     int64  `cbor:"4,keyasint,omitempty"`
 	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
+	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the answer is that the root of the requested size is gone
 }
 
 // Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a member.
@@ -88,6 +90,9 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	}
 
 	p, err := ownPrefix(ctx, raft, req)
+	if errors.Is(err, fsm.ErrPruned) {
+		return &response{Answered: true, Pruned: true}, nil
+	}
 	if err != nil {
 		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // Answered is false, so the caller asks the leader instead
 	}
@@ -130,6 +135,9 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 	}
 	if !res.Answered {
 		return p, res.Leader, fmt.Errorf("%v is not the leader", to)
+	}
+	if res.Pruned && req.Size > 0 {
+		return p, "", fmt.Errorf("%v cannot compare a ledger of only %d entries: %w", to, req.Size, fsm.ErrPruned)
 	}
 
 	p = Prefix{Total: res.Total, Size: res.Size}
