@@ -35,7 +35,8 @@ func TestEntriesTravelCompressed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got = append(got, fr.Entries...); fr.Kind == frameDocument {
+			got = append(got, fr.Entries...)
+			if fr.Kind == frameDocument {
 				sent.Reset()
 			}
 		}

@@ -242,7 +242,8 @@ func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error 
 
 	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.sync(ctx)
-	if errors.Is(err, ErrSynced) || f.cfg.Foreign && errors.Is(err, ErrContradicted) {
+	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
+	if errors.Is(err, ErrSynced) || rewritten {
 		return err
 	}
 	return nil
@@ -280,7 +281,8 @@ func (f *Follower) leave(id peer.ID, err error) error {
 	repeated := f.history.left(id, why, time.Now())
 
 	// A peer must not get another turn by ending the stream just before its time is up.
-	if why.reason == leftCheckpoint || why.reason != leftPruned && f.cfg.signed.next() != nil {
+	owesCheckpoint := why.reason != leftPruned && f.cfg.signed.next() != nil
+	if why.reason == leftCheckpoint || owesCheckpoint {
 		f.cfg.signed.demote(id)
 	}
 

@@ -47,7 +47,7 @@ func newOrigin(t testing.TB, fed *fsmtest.Federation, region string) *origin {
 // newOriginAt returns an origin whose log time starts at now.
 func newOriginAt(t testing.TB, fed *fsmtest.Federation, region string, now int64) *origin {
 	t.Helper()
-	o := &origin{t: t, fed: fed, region: region, st: store.NewMemory(), feed: NewFeed(0), now: now}
+	o := &origin{t: t, fed: fed, region: region, st: store.NewMemory(fsm.Series()...), feed: NewFeed(0), now: now}
 	m, err := fsm.Open(o.st, fsm.Config{Region: region})
 	if err != nil {
 		t.Fatal(err)

@@ -80,10 +80,21 @@ func (f *Follower) credible(peers []peer.ID) bool {
 	if !f.cfg.Foreign {
 		voters = f.others(f.cfg.Voters())
 	}
-	return len(peers) > 1 || len(peers) == 1 && slices.Equal(peers, voters)
+	onlyVoter := len(peers) == 1 && slices.Equal(peers, voters)
+	return len(peers) > 1 || onlyVoter
 }
 
 // prefersSnapshot reports whether the replica is new, and would execute old entries only to prune them.
 func (f *Follower) prefersSnapshot() bool {
 	return f.at.size == 0 && f.cfg.Sync != nil && !f.cfg.Sync.KeepAll && !f.snapshotFailed
+}
+
+// abandonSync removes an unfinished state sync once the replica has passed what peers have pruned.
+func (f *Follower) abandonSync() {
+	if len(f.survey.pruned(f.at.size)) > 0 {
+		return
+	}
+	if err := f.cfg.Sync.Abandon(); err != nil {
+		f.cfg.Logger.Debug("cannot remove the files of an unfinished state sync", "error", err)
+	}
 }

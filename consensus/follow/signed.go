@@ -119,7 +119,9 @@ func (f *Follower) checkSigned(document bool) error {
 		})
 		if errors.Is(err, fsm.ErrPruned) {
 			// The mirror has passed a later checkpoint that is certified, so no peer owes this one.
-			sameRoot, sameSeal, err = true, true, nil
+			f.cfg.signed.settle(signed)
+			f.awaitingSince = time.Time{}
+			continue
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrReplica, err)

@@ -88,7 +88,9 @@ func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (r
 				return false, err
 			}
 		}
-		if part.At != at || !complete && len(part.Data) < frameEntriesBytes {
+
+		tooShort := !complete && len(part.Data) < frameEntriesBytes
+		if part.At != at || tooShort {
 			return false, outOfOrder("%d bytes from %d on of snapshot %d, instead of a full part from %d on of %d",
 				len(part.Data), part.At.Offset, part.At.Size, at.Offset, at.Size)
 		}

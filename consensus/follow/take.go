@@ -125,6 +125,9 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 	if err := f.applyWhenDue(ctx, p, a); err != nil {
 		return err
 	}
+	if a.frame.Kind == frameSeal && a.frame.Size == f.at.size {
+		f.abandonSync()
+	}
 	if f.cfg.afterFrame != nil {
 		if err := f.cfg.afterFrame(f.at.sealedSize); err != nil {
 			return fmt.Errorf("%w: %w", ErrReplica, err)
@@ -396,13 +399,6 @@ func (f *Follower) applySeal(w *wireSeal) (advanced bool, err error) {
 	f.metrics.seals.Inc()
 	if err := f.readPosition(); err != nil {
 		return true, err
-	}
-
-	// A peer has the entries after all, so an unfinished state sync only takes room.
-	if len(f.survey.pruned(f.at.size)) == 0 {
-		if err := f.cfg.Sync.Abandon(); err != nil {
-			f.cfg.Logger.Debug("cannot remove the files of an unfinished state sync", "error", err)
-		}
 	}
 
 	f.cfg.OnExecuted(s) // the replica has computed the same seal

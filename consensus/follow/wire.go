@@ -200,6 +200,7 @@ func between(n, least, most int64) bool { return least <= n && n <= most }
 
 // check validates a frame by itself. The follower checks whether it is in order.
 func (f *frame) check() error {
+	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
 	case !between(f.Size, 0, ledger.SizeMax),
 		!between(f.Seals, 0, f.Size),
@@ -210,7 +211,7 @@ func (f *frame) check() error {
 			ErrMalformed, f.Size, f.Seals, f.TimeMillis, f.AheadMillis, f.AgeMillis)
 	case !f.fieldsMatchKind():
 		return fmt.Errorf("%w: a frame of kind %d has members of another", ErrMalformed, f.Kind)
-	case f.Root != nil && (len(f.Root) != 32 || f.Kind == frameRefusal && f.Code != refusedPruned):
+	case f.Root != nil && (len(f.Root) != 32 || !mayHaveRoot):
 		return fmt.Errorf("%w: a frame of kind %d with a root of %d bytes", ErrMalformed, f.Kind, len(f.Root))
 	}
 
@@ -265,7 +266,9 @@ func (f *frame) fieldsMatchKind() bool {
 	case frameDocument:
 		documentOK = len(f.Document) > 0
 	}
-	return entriesOK && sealOK && refusalOK && documentOK && partOK && batchOK
+
+	ledgerOK := entriesOK && sealOK && documentOK
+	return ledgerOK && refusalOK && partOK && batchOK
 }
 
 func (f *frame) checkEntries() error {

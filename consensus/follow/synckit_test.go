@@ -1,0 +1,226 @@
+package follow
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func noError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// agingOrigin is region a with a short history, certificates and snapshots. It begins 100 days ago.
+type agingOrigin struct {
+	*origin
+	snapshots *snapshot.Folder
+	oldest    snapshot.Info
+}
+
+func newAgingOrigin(t *testing.T) *agingOrigin {
+	t.Helper()
+	fed := fsmtest.New(2, 3, fsmtest.Open, fsmtest.ShortHistory)
+	o := newOriginAt(t, fed, "a", time.Now().UnixMilli()-100*fsmtest.DayMillis)
+	return &agingOrigin{origin: o, snapshots: snapshot.NewFolder(t.TempDir())}
+}
+
+// days adds a day with each number of entries.
+func (o *agingOrigin) days(entries ...int) *agingOrigin {
+	o.t.Helper()
+	for _, count := range entries {
+		o.now += fsmtest.DayMillis
+		seal := o.grow(count).apply(fsm.EncodeSeal()).Seal
+		o.apply(fsm.EncodeCertify(seal.Number, testregion.Certify(o.t, o.fed, seal.Checkpoint())))
+
+		list, err := o.snapshots.Update(o.t.Context(), o.m)
+		noError(o.t, err)
+		o.oldest = list[0]
+	}
+	return o
+}
+
+// age lets a tile of entries pass the horizon of both snapshots.
+func (o *agingOrigin) age() *agingOrigin { return o.days(256, 1, 1, 1, 1) }
+
+func (o *agingOrigin) prune() *agingOrigin {
+	o.t.Helper()
+	if o.oldest.First() == 0 {
+		o.t.Fatal("the origin has nothing to prune")
+	}
+	noError(o.t, o.m.Prune(o.t.Context(), o.oldest.First()))
+	return o
+}
+
+func (o *agingOrigin) handler() handler {
+	cfg := o.serverConfig()
+	cfg.Snapshots = func() *snapshot.Folder { return o.snapshots }
+	return serves(newServer(cfg))
+}
+
+// certificate implements [MirrorsConfig.Certificate].
+func (o *agingOrigin) certificate(string) (size int64, note []byte) {
+	_ = fsm.WithView(o.m, func(v *fsm.View) error {
+		seal, signed, err := v.NewestCertificate()
+		if seal != nil {
+			size = seal.Size
+			note = signed
+		}
+		return err
+	})
+	return size, note
+}
+
+// syncingVoter is a voter of region b with a mirror of region a, from all peers of a mesh. Its stores are in memory.
+// A file in each folder names the store, so folders can be renamed.
+type syncingVoter struct {
+	t       *testing.T
+	mesh    *mesh
+	origin  *agingOrigin
+	own     *origin
+	dir     string
+	open    func(dir string) (store.Store, error)
+	keepAll bool
+	told    abroad
+	mirrors *Mirrors
+
+	mu     sync.Mutex
+	stores map[string]store.Store
+}
+
+func newSyncingVoter(t *testing.T, n *mesh, o *agingOrigin) *syncingVoter {
+	t.Helper()
+	v := &syncingVoter{
+		t: t, mesh: n, origin: o, own: newOrigin(t, o.fed, "b"),
+		dir: filepath.Join(t.TempDir(), "a"), stores: map[string]store.Store{},
+	}
+	v.open = v.openStore
+	return v
+}
+
+func (v *syncingVoter) openStore(dir string) (store.Store, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	file := filepath.Join(dir, "name")
+	if name, err := os.ReadFile(file); err == nil {
+		return disk{v.stores[string(name)]}, nil
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+
+	name := strconv.Itoa(len(v.stores))
+	v.stores[name] = store.NewMemory(fsm.Series()...)
+	return disk{v.stores[name]}, os.WriteFile(file, []byte(name), 0o600)
+}
+
+func (v *syncingVoter) machine() fsm.Config {
+	return fsm.Config{Region: "a", Own: v.origin.fed.Document}
+}
+
+func (v *syncingVoter) stateSync(string) *StateSync {
+	return &StateSync{
+		Dir: v.dir, OpenStore: v.open, RemoveStore: os.RemoveAll,
+		Machine: v.machine, KeepAll: v.keepAll, Logger: quiet(),
+	}
+}
+
+func (v *syncingVoter) configure(cfg *MirrorsConfig) {
+	cfg.Own = v.own.m
+	cfg.Sync = v.stateSync
+	cfg.Certificate = v.origin.certificate
+	cfg.Open = func(string) (MirrorReplica, error) {
+		st, err := v.open(v.dir)
+		if err != nil {
+			return nil, err
+		}
+		return OpenMirror(st, v.machine())
+	}
+	cfg.Discard = func(string) error {
+		v.t.Error("the mirror was discarded")
+		return nil
+	}
+}
+
+// start starts the voter, and lets some time pass.
+func (v *syncingVoter) start(wait time.Duration, change ...func(*MirrorsConfig)) *Mirror {
+	v.stop()
+	peers := map[string][]peer.ID{"a": v.mesh.list()}
+	v.mirrors = startMirrors(v.t, &disks{}, &v.told, v.mesh, peers, append(change, v.configure)...)
+	pass(wait)
+	return v.mirrors.Of("a")
+}
+
+func (v *syncingVoter) stop() {
+	if v.mirrors != nil {
+		closeMirrors(v.t, v.mirrors)
+		v.mirrors = nil
+	}
+}
+
+// voteAndLeave mirrors the origin, votes for its newest checkpoint, and stops.
+func (v *syncingVoter) voteAndLeave() {
+	v.t.Helper()
+	seal := v.start(time.Second).Status().Seal
+	v.stop()
+
+	note, err := checkpoint.Sign(seal.Checkpoint(), v.origin.fed.LogKeys["a"])
+	noError(v.t, err)
+	if vote := v.own.apply(fsm.EncodeVote("a", 1, note, nil)).Attested; !vote.Accepted() {
+		v.t.Fatalf("the vote was refused: %+v", vote)
+	}
+}
+
+// wantMirror fails unless the mirror is up to date and begins at first, nobody was blamed, and this many old stores
+// are all that lies beside the mirror.
+func (v *syncingVoter) wantMirror(first int64, aside int) {
+	v.t.Helper()
+	mirror := v.mirrors.Of("a")
+	mirrored(v.t, v.origin.origin, mirror)
+	noError(v.t, mirror.Read(func(view *fsm.View) error {
+		got, err := view.Ledger().First()
+		if got != first {
+			v.t.Errorf("the mirror begins at entry %d, want %d", got, first)
+		}
+		return err
+	}))
+
+	if told := v.told.told(); len(told) > 0 {
+		v.t.Errorf("the region was blamed: %+v", told[0])
+	}
+
+	beside, _ := filepath.Glob(v.dir + ".*")
+	old, _ := filepath.Glob(v.dir + ".until-*")
+	if len(beside) != aside || len(old) != aside {
+		v.t.Errorf("beside the mirror are %q, want %d old stores", beside, aside)
+	}
+}
+
+// withVoter runs a test in a bubble with an origin that is one day old and served by a1 and a2.
+func withVoter(t *testing.T, test func(*testing.T, *agingOrigin, *syncingVoter)) {
+	t.Helper()
+	bubble(t, func(t *testing.T, n *mesh) {
+		o := newAgingOrigin(t).days(5)
+		n.add("a1", o.handler())
+		n.add("a2", o.handler())
+
+		v := newSyncingVoter(t, n, o)
+		defer v.stop()
+		test(t, o, v)
+	})
+}

@@ -1,0 +1,132 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/retention"
+)
+
+// pruningRegions configures regions of one voter and one member, which keep entries for two days.
+func pruningRegions(regions int) func(*Config) {
+	return func(c *Config) {
+		c.Regions = regions
+		c.Voters = 1
+		c.Members = 1
+		c.ownLedgers = true
+		c.Change = func(d *federation.Document) {
+			fsmtest.Open(d)
+			fsmtest.ShortHistory(d)
+		}
+		c.configure = func(_ *Node, cfg *node.Config) {
+			cfg.Keep = 2
+			cfg.Archive = retention.NoArchive
+		}
+	}
+}
+
+// outliveATile appends a tile of entries in region a, and lets days pass in which its voter must prune them.
+func (w *World) outliveATile(t *testing.T, days int) {
+	t.Helper()
+	var proofs [][]byte
+	for i := range ledger.TileWidth {
+		proofs = append(proofs, w.opening("a", fmt.Sprint("tile", i)))
+	}
+	_, err := w.Leader("a").Running().Submit(t.Context(), proofs)
+	noError(t, err)
+
+	for range days {
+		w.leap(24 * time.Hour)
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		w.quiet(t, time.Second)
+		for _, n := range w.All() {
+			if up := n.Running(); up != nil {
+				up.Prune(t.Context())
+			}
+		}
+	}
+
+	noError(t, w.Leader("a").Running().Read(func(v *fsm.View) error {
+		first, err := v.Ledger().First()
+		if first == 0 {
+			t.Errorf("region a has pruned nothing after %d days", days)
+		}
+		return err
+	}))
+}
+
+// wantAllPrunedWithoutAlarm checks every running replica of region a's ledger.
+func (w *World) wantAllPrunedWithoutAlarm(t *testing.T) {
+	t.Helper()
+	noError(t, w.Auditor.eachLedger("a", func(n *Node, v *fsm.View) error {
+		first, err := v.Ledger().First()
+		if first == 0 {
+			t.Errorf("%s has the ledger of a from entry 0 on, want it pruned", n.Name())
+		}
+		return err
+	}))
+
+	w.Auditor.mu.Lock()
+	defer w.Auditor.mu.Unlock()
+	if len(w.Auditor.raised) > 0 {
+		t.Errorf("got the alarms %+v, want none", w.Auditor.raised)
+	}
+}
+
+// After 30 days, the hashes that prove the region's lock are pruned too.
+func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
+	for _, days := range []int{6, 30} {
+		t.Run(fmt.Sprint(days, " days"), func(t *testing.T) {
+			bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+				w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
+				member := w.Nodes("a")[1]
+				away := append([]*Node{member}, w.Nodes("d")...)
+				for _, n := range away {
+					noError(t, n.Stop())
+				}
+				w.outliveATile(t, days)
+
+				// From now on, a certificate needs the region that was away.
+				noError(t, w.Nodes("c")[0].Stop())
+				last := w.submit(t, "a", 1)
+				noError(t, start(away))
+
+				w.within(t, time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
+				noError(t, member.Running().Read(func(v *fsm.View) error {
+					_, err := v.Entry(last)
+					return err
+				}))
+
+				w.attestedAt(t, 2*time.Minute, "a", last)
+				w.attested(t, time.Minute, "d", w.submit(t, "d", 1))
+				w.wantAllPrunedWithoutAlarm(t)
+			})
+		})
+	}
+}
+
+// In each case, no certificate is possible without the new region, so it must start from an earlier snapshot.
+func TestARegionJoinsAPrunedFederation(t *testing.T) {
+	for _, regions := range []int{1, 2} {
+		t.Run(fmt.Sprint("of ", regions), func(t *testing.T) {
+			bubble(t, pruningRegions(regions), func(t *testing.T, w *World) {
+				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+				w.outliveATile(t, 6)
+
+				region := w.newcomer("new")
+				w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+				w.join(t, "new")
+
+				w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
+				w.attested(t, 2*time.Minute, "new", w.submit(t, "new", 1))
+				w.wantAllPrunedWithoutAlarm(t)
+			})
+		})
+	}
+}
