@@ -9,8 +9,6 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/retention"
 )
 
 // pruningRegions configures regions of one voter and one member, which keep entries for two days.
@@ -20,13 +18,10 @@ func pruningRegions(regions int) func(*Config) {
 		c.Voters = 1
 		c.Members = 1
 		c.ownLedgers = true
+		c.prunes = true
 		c.Change = func(d *federation.Document) {
 			fsmtest.Open(d)
 			fsmtest.ShortHistory(d)
-		}
-		c.configure = func(_ *Node, cfg *node.Config) {
-			cfg.Keep = 2
-			cfg.Archive = retention.NoArchive
 		}
 	}
 }

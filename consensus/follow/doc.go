@@ -46,6 +46,6 @@
 // The client sends nothing after its request. A stream with a maximum ends after that many entries, or when there are
 // no more.
 //
-// State sync has two more requests, with the same access rules and limits. One gets the file of a snapshot from an
-// offset on. The other gets batches of hashes and entries, each with a proof against the snapshot's root.
+// State sync has three more requests, with the same access rules and limits: for the file of a snapshot from an offset
+// on, for a federation document, and for batches of hashes and entries, each with a proof against the snapshot's root.
 package follow

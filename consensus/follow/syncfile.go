@@ -28,7 +28,7 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	err = a.begin(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
+	err = a.begin(ctx, p, io.NewSectionReader(file, 0, snapshot.BytesMax))
 	if !errors.Is(err, snapshot.ErrInvalid) && !errors.Is(err, errOutdated) {
 		a.follower.snapshotFrom = p
 		return err
@@ -104,7 +104,7 @@ func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (r
 }
 
 // begin verifies a snapshot and puts its state into an empty store.
-func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
+func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) error {
 	if err := a.closeStore(); err != nil {
 		return err
 	}
@@ -115,7 +115,18 @@ func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
 		return err
 	}
 
-	importer, err := snapshot.Import(ctx, a.store, a.Machine(), file)
+	// A new region has a later document than the snapshot. The importer follows the digests back from there.
+	var fetchErr error
+	cfg := a.Machine()
+	cfg.Document = func(digest [32]byte) (text []byte, found bool) {
+		text, fetchErr = a.fetchDocument(ctx, p, digest)
+		return text, fetchErr == nil
+	}
+
+	importer, err := snapshot.Import(ctx, a.store, cfg, file)
+	if fetchErr != nil {
+		return &fault{reason: leftNetwork, err: fmt.Errorf("fetch an earlier federation document: %w", fetchErr)}
+	}
 	if err != nil {
 		return err
 	}
@@ -130,4 +141,13 @@ func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
 
 	a.importer = importer
 	return a.store.Sync()
+}
+
+// fetchDocument returns what a peer sends for a digest, unverified.
+func (a *syncAttempt) fetchDocument(ctx context.Context, p peer.ID, digest [32]byte) (text []byte, err error) {
+	err = a.receive(ctx, p, &requestBody{Document: digest[:]}, frameDocument, func(fr *frame) (bool, error) {
+		text = append(text, fr.Document...)
+		return int64(len(text)) >= fr.DocumentSize, nil
+	})
+	return text, err
 }

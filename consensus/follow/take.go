@@ -176,7 +176,7 @@ func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, arrived *arrival
 
 func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 	level := slog.LevelInfo
-	if f.history.failing(p) {
+	if f.history.failing(p) || fr.Code == refusedPruned {
 		level = slog.LevelDebug
 	}
 	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.at.size, "peer_size", fr.Size)

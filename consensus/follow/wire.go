@@ -59,7 +59,8 @@ type requestBody struct {
 
 	// State sync asks for one of these instead of entries and seals.
 	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
-	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
+	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"`  // checked by [fsm.ReadBatch]
+	Document []byte        `cbor:"10,keyasint,omitempty"` // digest of a document that the ledger names
 }
 
 func (r *requestBody) check() error {
@@ -74,9 +75,12 @@ func (r *requestBody) check() error {
 		}
 	}
 
-	if len(r.Holds) != 0 && len(r.Holds) != 32 {
-		return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(r.Holds))
+	for _, digest := range [][]byte{r.Holds, r.Document} {
+		if len(digest) != 0 && len(digest) != 32 {
+			return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(digest))
+		}
 	}
+
 	if r.SealsFrom < r.From {
 		return fmt.Errorf("%w: seals of at least %d entries, with entries from %d on",
 			ErrMalformed, r.SealsFrom, r.From)
