@@ -186,6 +186,7 @@ func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) e
 		return err
 	}
 
+	skewClock(&n.machine, time.Duration(w.leaped.Load())) // the other clocks may have leaped
 	n.ID = p2p.PeerID(key.Public())
 	w.byID.Store(n.ID, n)
 	w.regions[region] = append(w.regions[region], n)
