@@ -50,7 +50,7 @@ func (n *Node) startMirrors() {
 		Host:        n.host,
 		Regions:     regions,
 		Open:        n.openMirror,
-		Discard:     func(region string) error { return n.cfg.Env.RemoveStore(n.mirrorFolder(region)) },
+		Discard:     n.discardMirror,
 		Sync:        n.mirrorSync,
 		Keep:        n.keepMirror,
 		Pause:       n.pauseMirror,

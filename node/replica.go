@@ -303,6 +303,10 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		n.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
+
+	if err := n.discardMemberState(); err != nil {
+		return err
+	}
 	if err := n.removeLedger(home.FolderFollow); err != nil {
 		return err
 	}
@@ -378,7 +382,7 @@ func (n *Node) startMember() error {
 	own := n.home.Identity.Region
 	err := n.member.Open(ctx, member.Config{
 		Open:   func() (member.State, error) { return n.state.openMember(dir) },
-		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },
+		Remove: n.discardMemberState,
 		Follow: follow.Config{
 			Host:        n.host,
 			Region:      own,

@@ -67,7 +67,12 @@ func (n *Node) startRetention() error {
 // allows. It returns the new status.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	votes := n.runsRaft()
-	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
+	ledgers := n.prunedLedgers(votes)
+	for i := range ledgers {
+		n.removeRefetched(&ledgers[i])
+	}
+
+	n.pruner.Run(ctx, votes, ledgers)
 	return n.pruner.Progress().RetentionStatus
 }
 
@@ -167,12 +172,7 @@ func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 		return to, nil
 	}
 
-	reached := from
-	err := n.Read(func(v *fsm.View) (err error) {
-		reached, err = backup.Dir(folder).Covers(ctx, v, texts, from, to)
-		return err
-	})
-	return reached, err
+	return backup.Dir(folder).Covers(ctx, n.state, texts, from, to)
 }
 
 // exported implements [retention.Hold] for the receiver of logs.

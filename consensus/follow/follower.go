@@ -125,9 +125,10 @@ type Follower struct {
 	awaitingSince time.Time // since when the current peer owes a signed checkpoint; zero if it owes none
 
 	survey         survey
-	offering       []peer.ID // said in the last survey that they have pruned
-	snapshotFrom   peer.ID   // sent the snapshot that state sync imports, if known
-	snapshotFailed bool      // a snapshot was invalid, so entries are welcome even if they will be pruned
+	offering       []peer.ID       // said in the last survey that they have pruned
+	snapshotFrom   peer.ID         // sent the snapshot that state sync imports, if known
+	edgesTried     map[peer.ID]int // see [syncAttempt.fetchEdge]
+	snapshotFailed bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
 
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
@@ -150,6 +151,7 @@ type replicaPosition struct {
 func New(cfg Config) (*Follower, error) {
 	cfg = cfg.withDefaults()
 	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.avoidFor), sources: map[peer.ID]struct{}{}, survey: survey{}}
+	f.edgesTried = map[peer.ID]int{}
 	f.history.suspect(cfg.Suspects, time.Now())
 	if err := f.readPosition(); err != nil {
 		return nil, err

@@ -173,9 +173,9 @@ func (f *Follower) foreignClaim(why *fault) error {
 	return &forked{agreeing: agree, peers: len(peers), at: f.at.size, err: why.err}
 }
 
-// mostHave reports whether most peers have a ledger that starts with this many entries and this root.
+// mostHave reports whether most voters have a ledger that starts with this many entries and this root.
 func (f *Follower) mostHave(ctx context.Context, size int64, root tlog.Hash) bool {
-	peers := f.peers()
+	peers := f.regionVoters()
 	have := 0
 	for _, p := range peers {
 		if fr, err := f.ask(ctx, p, size); err == nil && bytes.Equal(fr.Root, root[:]) {

@@ -76,12 +76,16 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 // credible reports whether the word of these peers is enough to give up data. That takes two peers, or a region's only
 // voter.
 func (f *Follower) credible(peers []peer.ID) bool {
-	voters := f.peers()
-	if !f.cfg.Foreign {
-		voters = f.others(f.cfg.Voters())
-	}
-	onlyVoter := len(peers) == 1 && slices.Equal(peers, voters)
+	onlyVoter := len(peers) == 1 && slices.Equal(peers, f.regionVoters())
 	return len(peers) > 1 || onlyVoter
+}
+
+// regionVoters returns the voters of the region that is followed.
+func (f *Follower) regionVoters() []peer.ID {
+	if f.cfg.Foreign {
+		return f.peers()
+	}
+	return f.others(f.cfg.Voters())
 }
 
 // prefersSnapshot reports whether the replica is new, and would execute old entries only to prune them.

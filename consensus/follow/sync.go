@@ -196,11 +196,25 @@ func (a *syncAttempt) closeStore() error {
 	return errors.Join(err, st.Close())
 }
 
-// inTurns calls fetch with one peer after the other until it succeeds, or each peer has failed once.
+// inTurns calls fetch with one peer after the other until it succeeds, or each peer has failed in the same round. A
+// peer that has failed gets another turn, or else one that sends without end would be the only one left.
 func (a *syncAttempt) inTurns(ctx context.Context, fetch func(context.Context, peer.ID) error) error {
-	err := errNoPeer
-	for line := slices.Clone(a.peers); len(line) > 0; line = line[1:] {
-		p := line[0]
+	for {
+		unfinished, err := a.round(ctx, fetch)
+		mostHavePruned := len(a.pruned) > len(a.peers)/2
+		if !unfinished || mostHavePruned {
+			return err
+		}
+		a.peers = a.follower.syncPeers()
+	}
+}
+
+// round gives each peer one turn. unfinished is true if another round may succeed.
+func (a *syncAttempt) round(
+	ctx context.Context, fetch func(context.Context, peer.ID) error,
+) (unfinished bool, err error) {
+	err = errNoPeer
+	for _, p := range a.peers {
 		if a.follower.history.avoided(p) {
 			continue
 		}
@@ -208,12 +222,12 @@ func (a *syncAttempt) inTurns(ctx context.Context, fetch func(context.Context, p
 		err = fetch(ctx, p)
 		switch {
 		case errors.Is(err, errTurnOver):
-			line = append(line, p)
+			unfinished = true
 		case ctx.Err() != nil || !a.blame(p, err):
-			return err
+			return false, err
 		}
 	}
-	return err
+	return unfinished, err
 }
 
 // blame records an error and returns true if it is the peer's fault.
@@ -258,9 +272,15 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 		a.blame(p, err)
 	}
 
-	slices.SortStableFunc(offers, func(x, y offer) int { return cmp.Compare(x.batch.From, y.batch.From) })
+	// A liar may begin with hashes that nobody else has, and never send the rest. So after each import that did not get
+	// past the hashes, another peer has its turn.
+	tried := a.follower.edgesTried
+	slices.SortStableFunc(offers, func(x, y offer) int {
+		return cmp.Or(cmp.Compare(tried[x.peer], tried[y.peer]), cmp.Compare(x.batch.From, y.batch.From))
+	})
 	for _, o := range offers {
 		if err = a.add(o.batch); !a.blame(o.peer, err) {
+			tried[o.peer]++
 			break
 		}
 	}
@@ -291,6 +311,9 @@ func (a *syncAttempt) add(batch *fsm.Batch) error {
 	}
 
 	done, total := a.importer.Progress()
+	if done > 0 {
+		clear(a.follower.edgesTried)
+	}
 	a.report(stepEntries, done, total)
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 )
 
@@ -28,18 +29,23 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	err = a.begin(ctx, p, io.NewSectionReader(file, 0, snapshot.BytesMax))
-	if !errors.Is(err, snapshot.ErrInvalid) && !errors.Is(err, errOutdated) {
+	err = a.checkDocument(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
+	if err == nil {
+		err = a.begin(ctx, p, io.NewSectionReader(file, 0, snapshot.BytesMax))
+	}
+
+	unfit := errors.Is(err, errOutdated) || errors.Is(err, errNoRoom)
+	if !unfit && !errors.Is(err, snapshot.ErrInvalid) {
 		a.follower.snapshotFrom = p
 		return err
 	}
 
 	// A crash of this node may have damaged the earlier parts of a file, which says nothing against the peer.
 	why := &fault{reason: leftEntry, err: err}
-	if resumed || errors.Is(err, errOutdated) {
+	if resumed || unfit {
 		why.reason = leftBehind
 	}
-	return errors.Join(why, file.Truncate(0))
+	return errors.Join(why, file.Truncate(0), a.closeStore(), a.remove(folderImporting))
 }
 
 // openPart opens or creates a peer's file. It removes those of peers that are no longer asked, to limit their number.
@@ -95,6 +101,10 @@ func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (r
 				len(part.Data), part.At.Offset, part.At.Size, at.Offset, at.Size)
 		}
 
+		if err := a.checkRoom(part); err != nil {
+			return false, err
+		}
+
 		_, err := file.WriteAt(part.Data, at.Offset)
 		at.Offset = part.end()
 		a.report(stepSnapshot, at.Offset, part.Total)
@@ -123,7 +133,7 @@ func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) erro
 		return text, fetchErr == nil
 	}
 
-	importer, err := snapshot.Import(ctx, a.store, cfg, file)
+	importer, err := snapshot.Import(ctx, a.store, cfg, &whileRoom{file: file, freeBytes: a.FreeBytes})
 	if fetchErr != nil {
 		return &fault{reason: leftNetwork, err: fmt.Errorf("fetch an earlier federation document: %w", fetchErr)}
 	}
@@ -133,10 +143,8 @@ func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) erro
 
 	// The certified horizon shows whether peers were allowed to prune what the replica lacks.
 	if want, _ := importer.Next(); want.First <= a.follower.at.size {
-		closeErr := a.closeStore()
-		err = fmt.Errorf("%w: it needs the entries from %d on, and this node has %d",
+		return fmt.Errorf("%w: it needs the entries from %d on, and this node has %d",
 			errOutdated, want.First, a.follower.at.size)
-		return errors.Join(err, closeErr, a.remove(folderImporting))
 	}
 
 	a.importer = importer
@@ -150,4 +158,31 @@ func (a *syncAttempt) fetchDocument(ctx context.Context, p peer.ID, digest [32]b
 		return int64(len(text)) >= fr.DocumentSize, nil
 	})
 	return text, err
+}
+
+// checkDocument returns [errOutdated] if a snapshot may be forged with retired keys. The importer accepts a certificate
+// under any earlier document than the node's, because a new region may find no other.
+func (a *syncAttempt) checkDocument(ctx context.Context, file io.Reader) error {
+	info, err := snapshot.ReadInfo(file)
+	if err != nil {
+		return err
+	}
+
+	f := a.follower
+	if f.at.size > 0 {
+		inForce, err := fsm.Query(f.cfg.Replica, (*fsm.View).Document)
+		if err != nil {
+			return err
+		}
+		if info.Document < inForce.Version {
+			return fmt.Errorf("%w: it names document %d, and this node's ledger has reached %d",
+				errOutdated, info.Document, inForce.Version)
+		}
+	}
+
+	if info.Document < a.Machine().Own.Version && !f.mostHave(ctx, info.Size, info.Root) {
+		return fmt.Errorf("%w: it names the earlier document %d, and too few voters confirm it",
+			errOutdated, info.Document)
+	}
+	return nil
 }

@@ -94,6 +94,7 @@ type syncingVoter struct {
 	own     *origin
 	dir     string
 	open    func(dir string) (store.Store, error)
+	free    func() (int64, error)
 	keepAll bool
 	told    abroad
 	mirrors *Mirrors
@@ -109,6 +110,7 @@ func newSyncingVoter(t *testing.T, n *mesh, o *agingOrigin) *syncingVoter {
 		dir: filepath.Join(t.TempDir(), "a"), stores: map[string]store.Store{},
 	}
 	v.open = v.openStore
+	v.free = func() (int64, error) { return 1 << 40, nil }
 	return v
 }
 
@@ -136,7 +138,7 @@ func (v *syncingVoter) machine() fsm.Config {
 func (v *syncingVoter) stateSync(string) *StateSync {
 	return &StateSync{
 		Dir: v.dir, OpenStore: v.open, RemoveStore: os.RemoveAll,
-		Machine: v.machine, KeepAll: v.keepAll, Logger: quiet(),
+		FreeBytes: v.free, Machine: v.machine, KeepAll: v.keepAll, Logger: quiet(),
 	}
 }
 

@@ -34,6 +34,7 @@ type StateSync struct {
 	OpenStore   func(dir string) (store.Store, error)
 	RemoveStore func(dir string) error
 	Machine     func() fsm.Config
+	FreeBytes   func() (int64, error) // on the disk of Dir
 	// KeepAll says that the node deletes no entries. It uses a snapshot only if no peer has the entries, and sets its
 	// old store aside.
 	KeepAll bool

@@ -401,7 +401,14 @@ func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 
 // ageOfEntry returns how many milliseconds ago an entry was made, or 0 if this node does not have it.
 func (rp *Reporter) ageOfEntry(index int64) int64 {
-	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
+	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*fsm.Entry, error) {
+		// A pruned entry is at least as old as the first one.
+		first, err := v.Ledger().First()
+		if err != nil {
+			return nil, err
+		}
+		return v.Entry(max(index, first))
+	})
 	if err != nil {
 		return 0
 	}

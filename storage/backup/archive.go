@@ -36,7 +36,9 @@ type Texts func(first, last, bytesMax int64) (records []textstore.Record, next i
 //
 // The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. texts is nil
 // for a node that has none.
-func (d Dir) Covers(ctx context.Context, view *fsm.View, texts Texts, from, to int64) (reached int64, why error) {
+//
+// No view is open while it reads the archive, because a slow one would keep the node from closing its state.
+func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from, to int64) (reached int64, why error) {
 	from = wholeTiles(from)
 	to = wholeTiles(to)
 	if from >= to {
@@ -47,7 +49,7 @@ func (d Dir) Covers(ctx context.Context, view *fsm.View, texts Texts, from, to i
 	if err != nil {
 		return from, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
 	}
-	if err := d.checkSameLedger(ctx, view, certified); err != nil {
+	if err := d.checkSameLedger(ctx, state, certified); err != nil {
 		return from, err
 	}
 
@@ -76,8 +78,10 @@ func (d Dir) Covers(ctx context.Context, view *fsm.View, texts Texts, from, to i
 func wholeTiles(index int64) int64 { return index - index%torchwood.TileWidth }
 
 // checkSameLedger checks that the backup's certificate is valid, and that its root is one of the node's ledger.
-func (d Dir) checkSameLedger(ctx context.Context, view *fsm.View, certified *checkpoint.Checkpoint) error {
-	root, err := view.Ledger().Root(certified.Size)
+func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certified *checkpoint.Checkpoint) error {
+	root, err := fsm.Query(state, func(v *fsm.View) (ledger.Hash, error) {
+		return v.Ledger().Local().Root(certified.Size)
+	})
 	if err != nil {
 		return fmt.Errorf("this node cannot compare its ledger with the %d entries of the archive %s: %w",
 			certified.Size, d, err)
@@ -89,7 +93,8 @@ func (d Dir) checkSameLedger(ctx context.Context, view *fsm.View, certified *che
 	doc, err1 := d.Document(ctx)
 	note, err2 := d.Checkpoint(ctx)
 	if err = cmp.Or(err1, err2); err == nil {
-		_, err1 = view.DocumentText(doc.Digest()) // anybody can sign under a document of their own
+		// Anybody can sign under a document of their own.
+		_, err1 = fsm.Query(state, func(v *fsm.View) ([]byte, error) { return v.DocumentText(doc.Digest()) })
 		_, _, _, err2 = certificate.WithoutWitnesses(note, doc)
 		err = cmp.Or(err1, err2)
 	}
