@@ -266,9 +266,10 @@ func TestBundlesBounded(t *testing.T) {
 	bundle := call(s, "GET", "/tile/entries/000", "").Body.Len()
 	fits := 256 * 65537 / bundle
 	answers := make(chan int, 2*fits)
+	plain := &http.Client{Transport: &http.Transport{DisableCompression: true}}
 	for range fits + 8 {
 		go func() {
-			res, err := http.Get(srv.URL + "/tile/entries/000")
+			res, err := plain.Get(srv.URL + "/tile/entries/000")
 			if err != nil {
 				answers <- 0
 				return

@@ -20,6 +20,8 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -55,6 +57,17 @@ type Options struct {
 	DaysAgo   int
 	Configure func(*node.Config) // see [Node]
 }
+
+// Keeping returns an [Options.Configure] with the options --keep and --archive.
+func Keeping(days retention.Keep, archive string) func(*node.Config) {
+	return func(cfg *node.Config) {
+		cfg.Keep = days
+		cfg.Archive = archive
+	}
+}
+
+// PagePaths returns the patterns of all pages that a node serves.
+func PagePaths() []string { return page.Paths() }
 
 // StartWith is [Start] with options.
 func StartWith(ctx context.Context, opts Options, change ...func(*federation.Document)) (*Node, error) {

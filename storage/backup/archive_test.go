@@ -19,10 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/node/page"
-	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/bundle"
@@ -47,14 +44,11 @@ type agedRig struct {
 	before []byte // its bundle from that day
 }
 
-// newAgedRig starts a node with an archive, which may be [retention.NoArchive]. It runs no backup after the first day,
+// newAgedRig starts a node with an archive, which may be "none". It runs no backup after the first day,
 // so a node with an archive has not pruned yet. The session "long" has a step on each day.
 func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	t.Helper()
-	configure := func(cfg *node.Config) {
-		cfg.Keep = 2
-		cfg.Archive = archive
-	}
+	configure := nodetest.Keeping(2, archive)
 	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
 	r.dir = dir
 
@@ -62,10 +56,10 @@ func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	digest, err := text.Digest()
 	r.must(err)
 	agent := r.node.Agent()
-	r.old = r.accept(agent.Sign("session.open", map[string]any{"session": "old", "reason": digest.Fields()}, ""), text)
+	r.old = r.accept(agent.Sign("session.open", map[string]any{"region": "a", "session": "old", "reason": digest.Fields()}, ""), text)
 	r.memory = r.accept(agent.Sign("memory.store", map[string]any{"region": "a", "scope": "person", "text": digest.Fields()}, ""), text)
 	r.author = agent
-	long := r.accept(agent.Sign("session.open", map[string]any{"session": "long"}, ""))
+	long := r.accept(agent.Sign("session.open", map[string]any{"region": "a", "session": "long"}, ""))
 	r.before, err = r.Bundle(t.Context(), r.old.Digest, true)
 	r.must(err)
 	r.run()
@@ -227,7 +221,7 @@ func (r *agedRig) visitAll() {
 		}
 	}
 
-	for _, path := range page.Paths() {
+	for _, path := range nodetest.PagePaths() {
 		if strings.HasSuffix(path, "/") {
 			path += "{id}"
 			visit(path+"/proof", nil)
@@ -246,7 +240,7 @@ func (r *agedRig) visitAll() {
 func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	r := newAgedRig(t, backup.Dir(t.TempDir()), retention.NoArchive)
+	r := newAgedRig(t, backup.Dir(t.TempDir()), "none")
 	first, why := r.prune()
 	if first == 0 {
 		t.Fatalf("the node has not pruned: %s", why)
