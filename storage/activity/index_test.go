@@ -396,7 +396,7 @@ func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if log.Size()/int64(len(command)) != 1 {
+	if log.Size() >= 2*int64(len(command)) {
 		t.Errorf("a command of %d bytes wrote %d, want less than twice as many", len(command), log.Size())
 	}
 }
