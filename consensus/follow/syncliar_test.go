@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -122,9 +123,11 @@ func TestHashesThatOnlyALiarHasDoNotStallStateSync(t *testing.T) {
 		})
 		noError(t, err)
 
+		var offers atomic.Int64
 		gone := frame{Kind: frameRefusal, Code: refusedPruned}
 		v.mesh.add("a1", changing(o.handler(), frameBatch, func(f *frame) {
 			if f.Batch.From == 0 {
+				offers.Add(1)
 				*f = *batchFrame(oneHash)
 			} else {
 				*f = gone
@@ -145,6 +148,9 @@ func TestHashesThatOnlyALiarHasDoNotStallStateSync(t *testing.T) {
 
 		v.start(time.Minute)
 		v.wantMirror(256, 0)
+		if got := offers.Load(); got != 2 {
+			t.Errorf("state sync began %d times, want once with the liar and once without", got)
+		}
 	})
 }
 
