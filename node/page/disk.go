@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -110,7 +109,9 @@ func (s *regionView) diskProblems() []Problem {
 
 // horizonProblems returns what clocks that were far ahead have done to the horizon.
 func (s *regionView) horizonProblems() []Problem {
-	advice := format.Capital(fsm.FloorAdvice) + "."
+	const advice = "Correct the clocks. If they were ahead, adopt a constitution that was never in force, " +
+		"for example with another limits.history_days: `bizra constitution apply`, or `bizra federation propose`."
+
 	if until := s.Ledger.RefusesUntil; until != 0 {
 		return []Problem{{
 			now, "Region " + s.Region + " refuses correct proofs until " + until.Time().Format(time.DateOnly),

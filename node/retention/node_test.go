@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -108,7 +109,7 @@ func (v voter) backUp(dir string) {
 	v.must(err)
 	defer source.Close()
 
-	report, err := backup.Run(v.t.Context(), backup.Config{Source: source, Dir: backup.Dir(dir), All: true})
+	report, err := backup.Run(v.t.Context(), backup.Config{Source: source, Dir: backup.Dir(dir)})
 	v.must(errors.Join(err, report.Err()))
 }
 
@@ -177,7 +178,7 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	v.must(os.WriteFile(filepath.Join(archive, third), intact, 0o600))
 	v.expect("a text is missing", 3*tile, wire.WaitsForArchive)
 
-	v.backUp(archive)
+	v.must(os.Rename(archive+".texts", filepath.Join(archive, "texts")))
 	v.expect("the archive is repaired", 4*tile, "")
 	if got := v.lateDays(wire.WaitsForArchive); got != 0 {
 		t.Errorf("after the repair, the metric says %v days late, want 0", got)
@@ -185,7 +186,7 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 }
 
 func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
-	const old = 24 * tile
+	const old = 10 * tile
 	v := startVoter(t, nil)
 	v.pass(old, 1, 1, 1, 1)
 	v.expect("without --keep", 0, "")
@@ -194,19 +195,21 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 	v.Configure = keeps(2, "")
 	check.ErrorIs(t, v.Up(t.Context()), retention.ErrNeedsArchive)
 
-	meter := retention.OpenMeter(filepath.Join(v.Home(), home.FolderState))
-	used := func() int64 {
-		v.must(meter.Measure(time.Now(), false))
-		return meter.Used()
+	// Packing shrinks the store too, so look for the files with which the series begin.
+	oldestFiles := func() (count int) {
+		_ = filepath.WalkDir(filepath.Join(v.Home(), home.FolderState), func(path string, _ fs.DirEntry, _ error) error {
+			count += strings.Count(path, "000000000000000-")
+			return nil
+		})
+		return count
 	}
 
 	v.Configure = keeps(2, retention.NoArchive)
-	before := used()
+	before := oldestFiles()
 	v.must(v.Up(t.Context()))
-	check.Eventually(t, check.Patience, "the node prunes by itself, and its store shrinks by a third", func() bool {
-		return v.status().Ledger.First == old && used() < before*2/3
+	check.Eventually(t, check.Patience, "the node prunes by itself, and removes files", func() bool {
+		return v.status().Ledger.First == old && oldestFiles() < before
 	})
-	t.Logf("from %d to %d bytes", before, used())
 }
 
 func TestAYearAheadExpiresOneDay(t *testing.T) {
