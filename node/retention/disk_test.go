@@ -75,3 +75,23 @@ func TestForecast(t *testing.T) {
 		}
 	}
 }
+
+// FuzzSamples checks that no content of the meter's file stops a node, or makes the file grow by more than a sample.
+func FuzzSamples(f *testing.F) {
+	f.Add([]byte(`[{"at":"2027-01-01T11:00:00Z","bytes":-9223372036854775808},{}]`))
+	f.Add([]byte(`[{"at":`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, home.FileDisk), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		meter := OpenMeter(dir)
+		before := len(meter.samples)
+		_ = meter.Measure(newYear(), true) // not every time that can be read can be written
+		meter.Forecast(&wire.DiskStatus{FreeBytes: 1 << 40}, newYear(), 1)
+		if got := len(meter.samples); got == 0 || got > before+1 {
+			t.Errorf("%d samples became %d", before, got)
+		}
+	})
+}
