@@ -163,8 +163,9 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 
 	// The node must not see the backup before it is damaged.
 	away := archive + ".away"
-	v.must(os.Rename(archive, away))
+	v.must(os.CopyFS(away, os.DirFS(archive)))
 	v.backUp(away)
+	v.must(os.RemoveAll(archive))
 	v.expect("the archive is unmounted", tile, wire.WaitsForArchive)
 
 	third := filepath.Join("tile", "entries", "002")
