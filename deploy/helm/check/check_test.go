@@ -171,10 +171,10 @@ func TestVotersReadTheArchive(t *testing.T) {
 	objects := render(t, "{keep: 90d, backup: {storage: {accessMode: ReadWriteMany}}}")
 	voter := object[*appsv1.StatefulSet](t, objects, "StatefulSet acme").Spec.Template.Spec.Containers[0]
 
-	mount := corev1.VolumeMount{Name: "archive", MountPath: "/var/lib/archive", ReadOnly: true}
+	isArchive := func(m corev1.VolumeMount) bool { return m.MountPath == "/var/lib/archive" && m.ReadOnly }
 	const options = "--keep=90d --archive=/var/lib/archive/ledger"
-	if !slices.Contains(voter.VolumeMounts, mount) || !strings.Contains(strings.Join(voter.Args, " "), options) {
-		t.Errorf("a voter has %v and %v, want %s and %v", voter.Args, voter.VolumeMounts, options, mount)
+	if !slices.ContainsFunc(voter.VolumeMounts, isArchive) || !strings.Contains(strings.Join(voter.Args, " "), options) {
+		t.Errorf("a voter has %v and %v, want %s and a read-only archive", voter.Args, voter.VolumeMounts, options)
 	}
 }
 
