@@ -220,7 +220,7 @@ func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
 
 	// A region that never had the session answers as one in which it has expired.
 	r.proxy.Store(newRecording(t).proxy.Load())
-	act := client.Action{Operation: "list", Type: "read", Description: "lists the files of the project"}
+	act := client.Action{Operation: "list", Type: "read", Input: "docs", Description: "lists the files of a folder"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
 	if err != nil || receipt.Session != "idle" {
 		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
