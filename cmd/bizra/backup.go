@@ -131,6 +131,7 @@ type restoreOptions struct {
 	operatorKey string
 	federation  string
 	home        string
+	all         bool
 }
 
 func newRestoreCommand() *cobra.Command {
@@ -141,6 +142,7 @@ func newRestoreCommand() *cobra.Command {
 		Args:  takes("the directory of a backup"),
 		Long: `restore creates the home of a new member from a backup. It verifies the newest snapshot, and executes the
 entries after it. Those before the snapshot's horizon stay only in the backup: keep it, and name it with --archive.
+With --all, it executes every entry, and the node has them all.
 
 If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
 region can continue from this home: "bizra region recover". What the region recorded after the backup is lost then.
@@ -154,6 +156,7 @@ HOME must be empty or missing, or be the home of a member that has never run.`,
 	}
 
 	neededFlag(cmd, &opts.home, "data-dir", "home to create for the node", "name the home to create")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "restore every entry, instead of starting from a snapshot")
 	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
 		"key file of an operator, or the recovery key (default: from your login)")
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
@@ -197,7 +200,8 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		note(cmd, "%v\nTrying again with only the entries, the documents and the newest certificate.", err)
 	}
 	bar := newProgress(cmd, "restoring", sizeUnknown, false)
-	report, err := offline.RestoreOrSalvage(cmd.Context(), opts.home, from, bar.of, onDamage, trusted...)
+	options := offline.RestoreOptions{All: opts.all, Progress: bar.of, Damaged: onDamage}
+	report, err := offline.RestoreOrSalvage(cmd.Context(), opts.home, from, options, trusted...)
 	bar.done()
 	if err != nil {
 		return err

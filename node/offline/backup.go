@@ -15,22 +15,18 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
-// RestoreOrSalvage is [Restore]. If the backup is damaged, it calls damaged, and tries again with only the entries, the
+// RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
 // documents and the newest certificate.
 func RestoreOrSalvage(
-	ctx context.Context,
-	dir string,
-	from backup.Dir,
-	progress func(done, total int64),
-	damaged func(error),
-	trusted ...*federation.Document,
+	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
 ) (audit.Report, error) {
-	source := Backup{Source: from, Snapshots: from.Snapshots(), Progress: progress, Damaged: damaged}
+	source := Backup{Source: from, Snapshots: from.Snapshots(), RestoreOptions: options}
 	report, err := Restore(ctx, dir, source, trusted...)
 	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
 	}
-	damaged(err)
+
+	options.Damaged(err)
 	source.Source, err = from.Salvage(ctx)
 	if err != nil {
 		return report, err

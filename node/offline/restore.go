@@ -20,10 +20,16 @@ import (
 
 // Backup is what [Restore] reads, and to whom it reports.
 type Backup struct {
+	RestoreOptions
 	Source    audit.Source
 	Snapshots *snapshot.Folder
-	Progress  func(done, total int64)
-	Damaged   func(error) // called for each snapshot that is not valid
+}
+
+// RestoreOptions says how a backup is restored.
+type RestoreOptions struct {
+	All      bool // execute and keep every entry, instead of starting from a snapshot
+	Progress func(done, total int64)
+	Damaged  func(error) // called for each snapshot that is not valid
 }
 
 // Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
@@ -51,7 +57,7 @@ func Restore(
 
 	storeDir := locked.Path(home.FolderRestoring)
 	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
-	if locked.Document != nil {
+	if locked.Document != nil && !from.All {
 		start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
 		if err := start.importNewest(ctx); err != nil {
 			return report, err

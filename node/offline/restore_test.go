@@ -83,13 +83,16 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 		must(t, bootstrap.NewMember(voter.Document, voter.Operator.Public(), dir))
 		return dir
 	}
+	quiet := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}
 	restore := func(dir string, wantFrom int64, wantDamaged int) {
 		t.Helper()
 		damaged := 0
-		report, err := RestoreOrSalvage(t.Context(), dir, archive, func(int64, int64) {}, func(err error) {
+		counting := quiet
+		counting.Damaged = func(err error) {
 			check.ErrorIs(t, err, snapshot.ErrInvalid)
 			damaged++
-		})
+		}
+		report, err := RestoreOrSalvage(t.Context(), dir, archive, counting)
 		must(t, err)
 		if state := fsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
 			t.Fatalf("restored state %x from entry %d, with %d damaged snapshots; want %x, %d and %d",
@@ -101,15 +104,24 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	dir := newHome()
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
-	_, err := RestoreOrSalvage(ctx, dir, archive, func(int64, int64) { interrupt() }, nil)
+	_, err := RestoreOrSalvage(ctx, dir, archive, RestoreOptions{Progress: func(int64, int64) { interrupt() }})
 	check.ErrorIs(t, err, context.Canceled)
 	restore(dir, want.Entries, 0)
 	recoverAndRun(t, dir, client.Operator(voter.Operator))
 
 	foreign := fsmtest.NewDrawn("foreign", 1, 1).Document
-	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, func(int64, int64) {}, func(error) {}, foreign)
+	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)
 	if err == nil {
 		t.Error("restored a backup that the trusted document does not vouch for")
+	}
+
+	whole := quiet
+	whole.All = true
+	dir = newHome()
+	_, err = RestoreOrSalvage(t.Context(), dir, archive, whole)
+	must(t, err)
+	if got := fsck(t, dir); got.From != 0 || got.State != want.State {
+		t.Errorf("a restore of all entries begins at %d with state %x, want 0 and %x", got.From, got.State, want.State)
 	}
 
 	// Without the newer snapshot, the older one serves. Without both, every entry is executed.
