@@ -82,9 +82,17 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 
 // readTexts returns a page of the node's texts. It skips pruned ones that an earlier run has copied.
 func (r *run) readTexts(ctx context.Context, from int64) (*client.EntryTexts, error) {
+	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
+	skipped := &client.EntryTexts{Next: &r.first}
+
+	// Only a repair needs them, so an ordinary run does not depend on the node's archive.
+	if copiedAndPruned && !r.All {
+		return skipped, nil
+	}
+
 	page, err := r.Source.EntryTexts(ctx, from, r.Token)
-	if errors.Is(err, client.ErrPruned) && r.was != nil && from < r.first && r.first <= r.was.Size {
-		return &client.EntryTexts{Next: &r.first}, nil
+	if copiedAndPruned && errors.Is(err, client.ErrPruned) {
+		return skipped, nil
 	}
 	return page, err
 }
