@@ -26,7 +26,7 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 	`","effects":[{"does":"run","what":"code","where":"project"}],` +
 	`"main":{"does":"run","what":"code","where":"project"},"judged_tool":"","result":"failed","took_ms":` +
 	`{"id":"","number":3,"entry":1,"digest":"","at":"202Z","recorded":"202Z","agent_id":"` +
-	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","folder":"/home/","project":"/Users/` +
+	`.claude-code","agent":"claude-code","person":"","host":"","session":"hook-","folder":"/home/","project":"/` +
 	`","tool":"Bash","command":"git ","effects":[{"does":"run","what":"unknown","where":"local"}],` +
 	`"main":{"does":"run","what":"unknown","where":"local"},` +
 	`"judged_tool":"Bash","decision":"allowed","result":"done","took_ms":1,"attested":false,"ran":3,"record":"`

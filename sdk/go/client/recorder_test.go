@@ -23,7 +23,7 @@ type recording struct {
 	t      *testing.T
 	client *client.Client
 	signer client.Sender
-proxy atomic.Pointer[httputil.ReverseProxy]
+	proxy  atomic.Pointer[httputil.ReverseProxy]
 	silent atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
 }
 
@@ -47,7 +47,7 @@ func newRecording(t *testing.T) *recording {
 
 	r.proxy.Store(httputil.NewSingleHostReverseProxy(address))
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-proxy := r.proxy.Load()
+		proxy := r.proxy.Load()
 		giveUp := r.silent.Load()
 		if giveUp == nil || q.Method != http.MethodPost {
 			proxy.ServeHTTP(w, q)
@@ -215,6 +215,8 @@ func TestRecorderTakesUpASession(t *testing.T) {
 }
 
 func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
+	check.E2E(t)
+
 	r := newRecording(t)
 	recorder := r.open("idle")
 
