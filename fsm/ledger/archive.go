@@ -3,8 +3,6 @@ package ledger
 import (
 	"encoding/binary"
 	"fmt"
-	"math/bits"
-	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
 )
@@ -12,7 +10,7 @@ import (
 // Archive has the tiles of a ledger outside of its store. A [View] does not trust it: whatever it gives is verified
 // against the store's hashes. It must be safe for concurrent use.
 type Archive interface {
-	// Tile returns a tile of height [TileHeight], in the form of [View.Tile]. A tile of hashes may be wider than asked.
+	// Tile returns a full tile of height [TileHeight], in the form of [View.Tile].
 	Tile(t tlog.Tile) ([]byte, error)
 }
 
@@ -33,29 +31,35 @@ func (v View) newPrunedReader() (*prunedReader, error) {
 
 // hash returns a stored hash that the store has cut.
 func (r *prunedReader) hash(index int64) (Hash, error) {
-	if at := slices.Index(edgeIndexes(r.firstHash), index); at >= 0 {
-		return r.edge[at], nil
-	}
-
 	level, n := tlog.SplitStoredHashIndex(index)
 	if writer(level, n) >= r.firstHash {
 		return Hash{}, badHash(writer(level, n), index, "missing")
 	}
 
-	// A tile has only its lowest level. The hash is the root over some neighbors there.
-	height := level % TileHeight
-	lowest := n << height
+	lowest := n << (level % TileHeight)
 	hashes, err := r.hashTile(level/TileHeight, lowest/TileWidth)
 	if err != nil {
 		return Hash{}, err
 	}
-	return subtreeHash(hashes[lowest%TileWidth:][:1<<height]), nil
+	return hashInTile(hashes, level, n), nil
+}
+
+// hashInTile returns hash n of a level of the tree. Its tile has only the lowest of its levels, so the hash is the root
+// over some neighbors there.
+func hashInTile(tile []Hash, level int, n int64) Hash {
+	height := level % TileHeight
+	lowest := n << height
+	return subtreeHash(tile[lowest%TileWidth:][:1<<height])
 }
 
 // hashTile returns a verified tile of the tree of the first firstHash entries.
 func (r *prunedReader) hashTile(level int, number int64) ([]Hash, error) {
-	width := min(TileWidth, r.firstHash>>(level*TileHeight)-number*TileWidth)
-	tile := tlog.Tile{H: TileHeight, L: level, N: number, W: int(width)}
+	levelAbove := (level + 1) * TileHeight
+	if fullTiles := r.firstHash >> levelAbove; number == fullTiles {
+		return r.partialTile(level), nil
+	}
+
+	tile := tlog.Tile{H: TileHeight, L: level, N: number, W: TileWidth}
 	if hashes, ok := r.tiles[tile]; ok {
 		return hashes, nil
 	}
@@ -64,23 +68,18 @@ func (r *prunedReader) hashTile(level int, number int64) ([]Hash, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(data) < tile.W*tlog.HashSize {
+	if len(data) != TileWidth*tlog.HashSize {
 		return nil, r.mismatch(tile)
 	}
 
-	// A full tile is one subtree, whose root is in the tile above. The subtrees of a partial tile are on the edge. So
-	// every tile is verified against the edge in the end.
-	hashes := splitHashes(data[:tile.W*tlog.HashSize])
-	for done := 0; done < tile.W; {
-		height := bits.Len(uint(tile.W-done)) - 1 // #nosec G115 -- positive
-		want, err := r.hash(tlog.StoredHashIndex(level*TileHeight+height, (number*TileWidth+int64(done))>>height))
-		if err != nil {
-			return nil, err
-		}
-		if subtreeHash(hashes[done:][:1<<height]) != want {
-			return nil, r.mismatch(tile)
-		}
-		done += 1 << height
+	// The root of a full tile is in the tile above. So every tile is verified against the edge in the end.
+	hashes := splitHashes(data)
+	want, err := r.hash(tlog.StoredHashIndex(levelAbove, number))
+	if err != nil {
+		return nil, err
+	}
+	if subtreeHash(hashes) != want {
+		return nil, r.mismatch(tile)
 	}
 
 	r.tiles[tile] = hashes

@@ -128,7 +128,7 @@ func (l *Log) load(view View, size int64) (err error) {
 		size--
 	}
 
-	hashes, err := view.Edge(size)
+	hashes, err := view.ReadHashes(subtreeIndexes(size))
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ type start struct {
 func (s *start) check() error {
 	ordered := 0 <= s.firstHash && s.firstHash <= s.first && s.first <= SizeMax
 	wholeTiles := s.first%TileWidth == 0 && s.firstHash%TileWidth == 0
-	if !ordered || !wholeTiles || len(s.edge) != len(edgeIndexes(s.firstHash)) {
+	if !ordered || !wholeTiles || len(s.edge) != edgeLength(s.firstHash) {
 		return fmt.Errorf("entries from %d and hashes from %d on, after an edge of %d hashes: %w",
 			s.first, s.firstHash, len(s.edge), ErrOutOfRange)
 	}
@@ -127,7 +127,8 @@ func (v View) FirstHash() (int64, error) {
 	return s.firstHash, err
 }
 
-// Edge returns the hashes of the complete subtrees that form the tree of the first size entries, smallest first.
+// Edge returns the right edge of the tree of the first size entries: the hashes of its partial tiles, lowest level
+// first. Roots would need fewer hashes, but a client that follows the ledger by tiles needs all of these.
 func (v View) Edge(size int64) ([]Hash, error) {
 	if err := v.has(size); err != nil {
 		return nil, fmt.Errorf("edge: %w", err)
@@ -137,11 +138,43 @@ func (v View) Edge(size int64) ([]Hash, error) {
 
 // ReadEdge is [View.Edge] for any source of stored hashes.
 func ReadEdge(r tlog.HashReader, size int64) ([]Hash, error) {
-	return r.ReadHashes(edgeIndexes(size))
+	var indexes []int64
+	for level := 0; size>>level > 0; level += TileHeight {
+		count := size >> level
+		for n := count - count%TileWidth; n < count; n++ {
+			indexes = append(indexes, tlog.StoredHashIndex(level, n))
+		}
+	}
+	return r.ReadHashes(indexes)
 }
 
-// edgeIndexes returns the stored hash indexes of [View.Edge].
-func edgeIndexes(size int64) (indexes []int64) {
+// edgeLength returns the number of hashes in [View.Edge].
+func edgeLength(size int64) (length int) {
+	for count := size; count > 0; count /= TileWidth {
+		length += int(count % TileWidth)
+	}
+	return length
+}
+
+// partialTile returns the hashes of the edge on one level of tiles.
+func (s *start) partialTile(level int) []Hash {
+	count := s.firstHash >> (level * TileHeight)
+	fromLevel := s.edge[len(s.edge)-edgeLength(count):]
+	return fromLevel[:count%TileWidth]
+}
+
+// tree returns the tree of the first firstHash entries.
+func (s *start) tree() edge {
+	var roots []Hash
+	for _, index := range subtreeIndexes(s.firstHash) {
+		level, n := tlog.SplitStoredHashIndex(index)
+		roots = append(roots, hashInTile(s.partialTile(level/TileHeight), level, n))
+	}
+	return newEdge(s.firstHash, roots)
+}
+
+// subtreeIndexes returns the stored hash indexes of the complete subtrees that form a tree, smallest first.
+func subtreeIndexes(size int64) (indexes []int64) {
 	for level := range sizeMaxLog2 + 1 {
 		if size>>level&1 == 1 {
 			indexes = append(indexes, tlog.StoredHashIndex(level, size>>level-1))
@@ -150,10 +183,10 @@ func edgeIndexes(size int64) (indexes []int64) {
 	return indexes
 }
 
-// newEdge arranges the result of [View.Edge] by level.
+// newEdge arranges the hashes of [subtreeIndexes] by level.
 func newEdge(size int64, hashes []Hash) edge {
 	e := edge{size: size}
-	for i, index := range edgeIndexes(size) {
+	for i, index := range subtreeIndexes(size) {
 		level, _ := tlog.SplitStoredHashIndex(index)
 		e.hash[level] = hashes[i]
 	}
@@ -170,7 +203,7 @@ func Begin(txn *store.Txn, firstHash int64, edge []Hash, first int64) (*Log, err
 	}
 
 	txn.Set([]byte{prefixSize}, appendNumber(nil, firstHash))
-	return &Log{edge: newEdge(firstHash, edge), first: first}, nil
+	return &Log{edge: s.tree(), first: first}, nil
 }
 
 // Prune adds to txn the deletion of the entries before first, and of the hashes of those before firstHash. Neither

@@ -69,6 +69,7 @@ func compareAt(t *testing.T, v, full ledger.View, index, firstHash, first int64)
 	size, err := full.Size()
 	succeed(t, err)
 
+	upper := tlog.Tile{H: 8, L: 1, N: size / tile / tile, W: int(size / tile % tile)} // every client of tiles needs it
 	tileAt := func(level int) tlog.Tile { return tlog.Tile{H: 8, L: level, N: index / tile, W: 1} }
 	for name, c := range map[string]struct {
 		from int64
@@ -79,6 +80,7 @@ func compareAt(t *testing.T, v, full ledger.View, index, firstHash, first int64)
 		"few entries": {first, func(v ledger.View) (any, error) { return v.Entries(index, size, 30) }},
 		"entry tile":  {first, func(v ledger.View) (any, error) { return v.Tile(tileAt(-1)) }},
 		"hash tile":   {firstHash, func(v ledger.View) (any, error) { return v.Tile(tileAt(0)) }},
+		"upper tile":  {0, func(v ledger.View) (any, error) { return v.Tile(upper) }},
 		"root":        {firstHash, func(v ledger.View) (any, error) { return v.Root(index) }},
 		"inclusion":   {firstHash, func(v ledger.View) (any, error) { return v.InclusionProof(index, size) }},
 		"consistency": {firstHash, func(v ledger.View) (any, error) { return v.ConsistencyProof(index, size) }},

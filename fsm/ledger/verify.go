@@ -65,7 +65,7 @@ func (v View) Verify(
 		return missing(PartEntry, begins.first)
 	}
 
-	verified := newEdge(begins.firstHash, begins.edge)
+	verified := begins.tree()
 	if err := v.checkLeaves(ctx, &verified, begins.first); err != nil {
 		return err
 	}
