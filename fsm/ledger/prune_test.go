@@ -146,10 +146,11 @@ func TestArchiveIsNotTrusted(t *testing.T) {
 	full := ledger.View{Reader: build(t, first+1)}
 	st := joined(t, full, first, first)
 
-	for _, index := range []int64{5, first - 2*tile + 5} {
+	// The store has the partial tiles itself, so the second entry needs none of level 1 from the archive.
+	for index, levelMax := range map[int64]int{5: 1, first - 2*tile + 5: 0} {
 		compareAt(t, ledger.View{Reader: st, Archive: full}, full, index, 0, 0)
 
-		for level := -1; level <= 1; level++ {
+		for level := -1; level <= levelMax; level++ {
 			for name, spoil := range map[string]func([]byte) ([]byte, error){
 				"changed": func(b []byte) ([]byte, error) { b[len(b)-1]++; return b, nil },
 				"short":   func(b []byte) ([]byte, error) { return b[:len(b)-1], nil },
