@@ -64,7 +64,7 @@ func (n *Node) startRetention() error {
 }
 
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
-// allows. It returns the new status.
+// allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	votes := n.runsRaft()
 	ledgers := n.prunedLedgers(votes)
@@ -92,6 +92,12 @@ func (n *Node) measureHome() time.Duration {
 func (n *Node) addRetention(s *wire.Status) {
 	progress := n.pruner.Progress()
 	s.Retention = progress.RetentionStatus
+
+	// The days come from the document, because a member has no ledger during state sync.
+	if n.cfg.Keep.Prunes(n.home.Votes()) {
+		s.Retention.KeepDays = max(int(n.cfg.Keep), int(n.Document().Constitution.Limits.HistoryDays))
+	}
+
 	if n.meter == nil {
 		return
 	}
@@ -121,7 +127,8 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 			{Name: wire.WaitsForParent, Reached: n.anchored},
 			{Name: wire.WaitsForArchive, Reached: n.archived}, // last, because it reads every entry
 		},
-		Trim: n.trim,
+		FindArchive: n.findArchive,
+		Trim:        n.trim,
 	}}
 
 	for _, region := range n.access.ForeignRegions() {
@@ -173,6 +180,14 @@ func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 	}
 
 	return backup.Dir(folder).Covers(ctx, n.state, texts, from, to)
+}
+
+// findArchive implements [retention.Ledger.FindArchive].
+func (n *Node) findArchive(ctx context.Context) (err error) {
+	if folder := n.cfg.archiveFolder(); folder != "" {
+		_, err = backup.Dir(folder).Mounted(ctx)
+	}
+	return err
 }
 
 // exported implements [retention.Hold] for the receiver of logs.

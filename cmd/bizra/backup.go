@@ -170,7 +170,8 @@ type restored struct {
 	Federation string `json:"federation"`
 	Region     string `json:"region"`
 	Entries    int64  `json:"entries"`
-	LogTime    string `json:"log_time"` // of the last entry
+	First      int64  `json:"first_entry"` // earlier ones are only in the backup
+	LogTime    string `json:"log_time"`    // of the last entry
 	Digest     string `json:"document_digest"`
 }
 
@@ -207,9 +208,14 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	noteContents(cmd, from)
+	if report.First > 0 {
+		note(cmd, "The entries before %d are only in the backup. Keep it, and start the node with --archive %s; "+
+			"or restore with --all.", report.First, format.Shell(args[0]))
+	}
 
 	r := restored{
 		Home:       opts.home,
+		First:      report.First,
 		Federation: report.Federation,
 		Region:     report.Region,
 		Entries:    report.Entries,

@@ -50,8 +50,9 @@ func (v view) explainSearch(err error) error {
 	}
 
 	f := failf(http.StatusNotFound,
-		"This node has searched the entries from %d on, and has pruned the earlier ones. Name an older proof by the "+
-			"index in its receipt, or search the region's archive with `bizra bundle --backup DIR`.", v.first)
+		"It is not in the entries from %d on, and this node has pruned the earlier ones. If it is older, use "+
+			"`bizra bundle INDEX` with the index in its receipt, or search the region's archive with "+
+			"`bizra bundle --backup DIR`.", v.first)
 	f.FirstEntry = v.first
 	return errors.Join(f, err) // a request that waits must still see the cause
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -19,11 +20,17 @@ import (
 // documents and the newest certificate.
 func RestoreOrSalvage(
 	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
-) (audit.Report, error) {
+) (Restored, error) {
 	source := Backup{Source: from, Snapshots: from.Snapshots(), RestoreOptions: options}
 	report, err := Restore(ctx, dir, source, trusted...)
 	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
+	}
+
+	if isOutdated(ctx, from, trusted) {
+		return report, fmt.Errorf("%w\nThe backup is older than your federation document: use a newer backup. If "+
+			"there is none, and no key was stolen, name your copy of the older document with --federation. That "+
+			"undoes the later changes", err)
 	}
 
 	options.Damaged(err)
@@ -62,4 +69,12 @@ func Audit(
 	}
 
 	return report, contents, err
+}
+
+// isOutdated reports whether a backup ends before a trusted document. Salvaging cannot help then.
+func isOutdated(ctx context.Context, from backup.Dir, trusted []*federation.Document) bool {
+	last, err := from.Document(ctx)
+	return err == nil && slices.ContainsFunc(trusted, func(d *federation.Document) bool {
+		return d.Version > last.Version
+	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -32,6 +33,12 @@ type RestoreOptions struct {
 	Damaged  func(error) // called for each snapshot that is not valid
 }
 
+// Restored is the result of [Restore].
+type Restored struct {
+	audit.Report
+	First int64 // the first entry that the home has; earlier ones are only in the backup
+}
+
 // Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
 // the entries after it. The member can then follow its region, or the region can continue with it ([OpenRecovery]). If
 // Restore is interrupted, the next call continues.
@@ -39,7 +46,7 @@ type RestoreOptions struct {
 // The document of the home, and each trusted one, must have been in force in the ledger.
 func Restore(
 	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,
-) (report audit.Report, err error) {
+) (report Restored, err error) {
 	locked, err := home.Lock(dir)
 	if err != nil {
 		return report, err
@@ -68,7 +75,10 @@ func Restore(
 	for _, doc := range trusted {
 		if err := withStore(storeDir, func(st store.Store) (err error) {
 			cfg := audit.Config{Source: from.Source, Store: st, Document: doc, Progress: from.Progress}
-			report, err = audit.Run(ctx, cfg)
+			if report.Report, err = audit.Run(ctx, cfg); err != nil {
+				return err
+			}
+			report.First, err = ledger.View{Reader: st}.First()
 			return err
 		}); err != nil {
 			return report, err

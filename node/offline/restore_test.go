@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -94,6 +95,10 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 		}
 		report, err := RestoreOrSalvage(t.Context(), dir, archive, counting)
 		must(t, err)
+		if (report.First == ledger.TileWidth) != (wantFrom > 0) {
+			t.Errorf("restored from entry %d: the first entry is %d, want a tile left out only with a snapshot",
+				wantFrom, report.First)
+		}
 		if state := fsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
 			t.Fatalf("restored state %x from entry %d, with %d damaged snapshots; want %x, %d and %d",
 				state, report.Resumed, damaged, want.State, wantFrom, wantDamaged)
@@ -113,6 +118,16 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)
 	if err == nil {
 		t.Error("restored a backup that the trusted document does not vouch for")
+	}
+
+	newer := *voter.Document
+	newer.Version++
+	intact := quiet
+	intact.All = true
+	intact.Damaged = func(err error) { t.Errorf("an old backup counts as damaged: %v", err) }
+	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, intact, &newer)
+	if err == nil || !strings.Contains(err.Error(), "use a newer backup") {
+		t.Errorf("a backup from before the trusted document: got %v, want advice", err)
 	}
 
 	whole := quiet

@@ -65,8 +65,6 @@ func (c *calendar) since(index int64) (days int) {
 
 // progress says how long the ledger still grows, and whether its horizon or its snapshots are late.
 func (c *calendar) progress(snapshots []snapshot.Info, snapshotErr error) (progress Progress) {
-	progress.KeepDays = c.keep
-
 	// The horizon of the older snapshot is one day behind the state's.
 	steadyDays := max(c.keep, c.history+1)
 	progress.GrowingDays = max(0, steadyDays+2-len(c.starts))

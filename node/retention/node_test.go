@@ -186,6 +186,30 @@ func TestNothingUnarchivedIsDeleted(t *testing.T) {
 	}
 }
 
+func TestAMissingArchiveShowsBeforeEntriesAreDue(t *testing.T) {
+	archive := filepath.Join(t.TempDir(), "archive")
+	v := startVoter(t, keeps(90, archive))
+	v.pass(1)
+	v.expect("without a backup", 0, wire.WaitsForArchive)
+	v.expectProblem("Pruning waits")
+
+	v.backUp(archive)
+	v.expect("after the first backup", 0, "")
+}
+
+func TestStatusKnowsTheDaysBeforeTheFirstRound(t *testing.T) {
+	check.E2E(t)
+	n, err := nodetest.StartWith(t.Context(), nodetest.Options{Configure: keeps(2, retention.NoArchive)})
+	v := voter{n, t}
+	v.must(err)
+	t.Cleanup(func() { v.must(n.Stop()) })
+
+	want := int(n.Document.Constitution.Limits.HistoryDays)
+	if got := v.status().Retention.KeepDays; got != want {
+		t.Errorf("with --keep 2d, the node says that it keeps %d days, want the %d of history_days", got, want)
+	}
+}
+
 func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 	const old = 10 * tile
 	v := startVoter(t, nil)

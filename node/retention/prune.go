@@ -38,6 +38,8 @@ type Ledger struct {
 	State     State
 	Snapshots *snapshot.Folder
 	Holds     []Hold
+	// FindArchive returns an error if the archive is not there. It may be nil.
+	FindArchive func(ctx context.Context) error
 	// Trim deletes what the node keeps beside the entries before first. It must be idempotent, and may be nil.
 	Trim func(ctx context.Context, first int64) error
 }
@@ -118,7 +120,6 @@ func (p *Pruner) tend(ctx context.Context, votes bool, own *Ledger) (progress Pr
 
 	days, err := fsm.Query(own.State, func(v *fsm.View) (*calendar, error) { return readCalendar(v, p.Keep) })
 	if err != nil {
-		progress.KeepDays = int(p.Keep)
 		progress.wait(wire.WaitsForStore, 0, err)
 		return progress
 	}
@@ -135,6 +136,13 @@ func (p *Pruner) tend(ctx context.Context, votes bool, own *Ledger) (progress Pr
 	}
 	if why != nil {
 		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
+	}
+
+	// A wrong folder must show today, not after months when the first entries are due.
+	if progress.WaitsFor == "" && own.FindArchive != nil {
+		if err := own.FindArchive(ctx); err != nil {
+			progress.wait(wire.WaitsForArchive, 0, err)
+		}
 	}
 	return progress
 }
@@ -214,7 +222,6 @@ func (p *Pruner) Progress() Progress {
 
 	progress := p.last
 	progress.Archive = p.Archive
-	progress.KeepDays = max(progress.KeepDays, int(p.Keep))
 	if took := time.Since(p.stepBegan); !p.stepBegan.IsZero() && took > stepTimeMax {
 		hangs := fmt.Errorf("the disk or the archive has not answered for %s", format.Duration(took))
 		progress.wait(wire.WaitsForStore, progress.LateDays+int(took/day), hangs)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -20,6 +21,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // Limits of the texts that are compared at a time.
@@ -45,9 +47,9 @@ func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from
 		return to, nil
 	}
 
-	certified, err := d.newest(ctx)
+	certified, err := d.Mounted(ctx)
 	if err != nil {
-		return from, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
+		return from, err
 	}
 	if err := d.checkSameLedger(ctx, state, certified); err != nil {
 		return from, err
@@ -73,6 +75,18 @@ func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from
 			certified.Size, d)
 	}
 	return reached, nil
+}
+
+// Mounted returns the unverified checkpoint of an archive. If there is none, the error says what to do.
+func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
+	certified, err := d.newest(ctx)
+	if errors.Is(err, client.ErrNotFound) {
+		err = errors.New("the archive has no finished backup")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: check that it is mounted, and run `bizra ledger backup --out %s`", err, d)
+	}
+	return certified, nil
 }
 
 func wholeTiles(index int64) int64 { return index - index%torchwood.TileWidth }
