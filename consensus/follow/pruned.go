@@ -68,9 +68,19 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 	}
 
 	clear(f.survey)
+	isNews := !slices.Equal(f.offering, pruned)
 	f.offering = pruned
+	if f.cfg.Sync == nil {
+		return false
+	}
+
 	nothingToLose := f.at.size == 0
-	return f.cfg.Sync != nil && (nothingToLose || f.credible(pruned))
+	believed := nothingToLose || f.credible(pruned)
+	if !believed && isNews {
+		f.cfg.Logger.Warn("state sync waits until a second peer confirms that the entries are pruned: "+
+			"start or add another voter of that region", "peer", pruned[0], "size", f.at.size)
+	}
+	return believed
 }
 
 // credible reports whether the word of these peers is enough to give up data. That takes two peers, or a region's only

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -124,11 +125,18 @@ func TestAFalsePrunedDiscardsNothing(t *testing.T) {
 		liar := rewriting(o.handler(), func(r *requestBody) { r.PrefersSnapshot = true })
 		v.mesh.add("a1", liar)
 		v.mesh.add("a2", nil)
-		if status := v.start(5 * time.Minute).Status(); status.Size != had || status.CaughtUp {
+
+		var log strings.Builder
+		logged := func(cfg *MirrorsConfig) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) }
+		if status := v.start(5*time.Minute, logged).Status(); status.Size != had || status.CaughtUp {
 			t.Fatalf("with only a liar in reach, the status is %+v, want %d entries and not caught up", status, had)
 		}
 
 		v.stop()
+		if got := strings.Count(log.String(), "waits until a second peer"); got != 1 {
+			t.Errorf("the log says %d times why the mirror waits, want once", got)
+		}
+
 		v.mesh.add("a2", liar)
 		v.mesh.add("a3", o.handler())
 		v.start(time.Second)

@@ -29,8 +29,8 @@ func RestoreOrSalvage(
 
 	if isOutdated(ctx, from, trusted) {
 		return report, fmt.Errorf("%w\nThe backup is older than your federation document: use a newer backup. If "+
-			"there is none, and no key was stolen, name your copy of the older document with --federation. That "+
-			"undoes the later changes", err)
+			"there is none, and no key was stolen, restore into a new home, with your copy of the older document "+
+			"as --federation. That undoes the later changes", err)
 	}
 
 	options.Damaged(err)
