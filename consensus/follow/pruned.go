@@ -78,7 +78,8 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 	believed := nothingToLose || f.credible(pruned)
 	if !believed && isNews {
 		f.cfg.Logger.Warn("state sync waits until a second peer confirms that the entries are pruned: "+
-			"start or add another voter of that region", "peer", pruned[0], "size", f.at.size)
+			"start another node that this one knows, or join again with a new home",
+			"peer", pruned[0], "size", f.at.size)
 	}
 	return believed
 }
