@@ -96,6 +96,10 @@ func startPeriods(b *testing.B) *periods {
 		agent := r.Agent("agent-"+r.Name, &workload.Record{}, r.Voters...)
 		agent.Signer.Texts = client.TextsBeside
 		run.agents = append(run.agents, agent)
+
+		for _, voter := range r.Voters {
+			r.MustBizra("log", "--node", voter.Ready.HTTP) // the first search starts the index of calls
+		}
 	}
 	return run
 }
@@ -154,12 +158,6 @@ func (p *periods) measure() (figures dayFigures) {
 	steady := p.regions[1].Voters[0]
 	figures.memoryMiB = float64(resident(p.b, steady.Process().PID(), "RssAnon")) / mebibyte
 
-	figures.startSeconds = p.medianSeconds(func() time.Duration {
-		voter.Stop()
-		return timeToReady(voter)
-	})
-
-	// A node prunes soon after its start, so the day need not last until its next minute.
 	ledger := p.awaitPruning(voter)
 	figures.entries = ledger.Size
 	figures.first = ledger.First
@@ -178,6 +176,12 @@ func (p *periods) measure() (figures dayFigures) {
 	figures.diskMiB = float64(sizeOf(p.b, voter.Home, ".")) / mebibyte
 	figures.raftMiB = float64(sizeOf(p.b, voter.Home, "raft")) / mebibyte
 	figures.archiveMiB = float64(sizeOf(p.b, archiveOf(region), ".")) / mebibyte
+
+	// This comes last. A node prunes soon after its start, so the next day need not last a minute.
+	figures.startSeconds = p.medianSeconds(func() time.Duration {
+		voter.Stop()
+		return timeToReady(voter)
+	})
 	return figures
 }
 
