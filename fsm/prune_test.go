@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// expiredSessions is so many that pruning them takes several batches.
+// expiredSessions is large enough that pruning takes several batches.
 const expiredSessions = 3*ledger.TileWidth + 10
 
 // expiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.

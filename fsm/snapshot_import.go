@@ -47,7 +47,7 @@ func recordNoteKey(index int64) []byte {
 	return append([]byte{keyImport}, numbered(noteRecord, index)...)
 }
 
-// importPosition says how far an import has come. Every commit has it, so an import can continue after a crash.
+// importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
 type importPosition struct {
 	_           struct{} `cbor:",toarray"`
 	Seal        Seal

@@ -26,7 +26,7 @@ type Region struct {
 	logs       *logStore
 	replica    *replica
 	texts      *textstore.Store // opened by Start
-textLog textstore.Log // the log that points into texts
+	textLog    textstore.Log    // the log that points into texts
 	erasing    atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
 	textLocks  textLocks
 	gate       gate
@@ -196,7 +196,7 @@ func (r *Region) openHome() error {
 		return err
 	}
 
-r.textLog = textstore.Log{LogStore: backing, Texts: texts}
+	r.textLog = textstore.Log{LogStore: backing, Texts: texts}
 	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)

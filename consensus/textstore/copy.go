@@ -17,8 +17,8 @@ const copyPrefix = "texts-"
 
 // LinkTo adds the texts to a copy of the state. It uses hard links, so erasing a text also erases it in the copy.
 func (s *Store) LinkTo(dir string) error {
-s.moving.RLock()
-defer s.moving.RUnlock()
+	s.moving.RLock()
+	defer s.moving.RUnlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

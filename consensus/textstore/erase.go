@@ -29,8 +29,8 @@ func (s *Store) Forbid(all []fsm.Erasure) {
 // in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an error,
 // no file of this store contains an erased text.
 func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
-s.overwriting.Lock()
-defer s.overwriting.Unlock()
+	s.overwriting.Lock()
+	defer s.overwriting.Unlock()
 
 	s.Forbid(all)
 	if len(all) == 0 {

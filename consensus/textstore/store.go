@@ -34,9 +34,9 @@ type Store struct {
 	dir   string
 	index index
 
-// Pruning a segment takes both of these, in this order and before all other locks.
-overwriting sync.Mutex // held during an erasure
-moving sync.RWMutex // read-locked by a caller that must not miss a text while it moves to another segment
+	// Pruning a segment takes both of these, in this order and before all other locks.
+	overwriting sync.Mutex   // held during an erasure
+	moving      sync.RWMutex // read-locked by a caller that must not miss a text while it moves to another segment
 
 	mu       sync.Mutex // guards the fields below
 	segments []*segment // by number; the last one may be open for appending
@@ -44,7 +44,7 @@ moving sync.RWMutex // read-locked by a caller that must not miss a text while i
 	size     int64      // size of the open segment
 	erased   *erased
 	arrived  int64 // see Arrived
-cut int64 // the highest first entry of [Log.PruneBefore]
+	cut      int64 // the highest first entry of [Log.PruneBefore]
 }
 
 // segment is a file of records. When it is sealed, its name gets the range of its entries.
@@ -52,7 +52,7 @@ type segment struct {
 	number      uint32
 	first, last int64 // entries
 	sealed      bool
-keptAt int64 // the last cut at which it had only lasting texts
+	keptAt      int64 // the last cut at which it had only lasting texts
 	// sums has the first bytes of the digests of its texts outside of sessions. It is nil until an erasure has read
 	// the sealed segment.
 	sums map[[4]byte]bool
@@ -250,7 +250,7 @@ func (s *Store) Close() error {
 
 // Read returns the records of a block that were not erased.
 func (s *Store) Read(p Place) ([]byte, error) {
-if p.Length == 0 {
+	if p.Length == 0 {
 		return nil, nil
 	}
 
@@ -276,8 +276,8 @@ if p.Length == 0 {
 // From returns the texts of the entries from first to last, sorted by entry. After at least bytesMax bytes, it stops at
 // the end of an entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
-s.moving.RLock()
-defer s.moving.RUnlock()
+	s.moving.RLock()
+	defer s.moving.RUnlock()
 
 	if err := s.indexEntries(first, last); err != nil {
 		return nil, 0, err
@@ -311,10 +311,10 @@ defer s.moving.RUnlock()
 
 // Missing returns the records of a block that the store lacks, each once. It leaves out erased and damaged ones.
 func (s *Store) Missing(block []byte) ([]byte, error) {
-s.moving.RLock()
-defer s.moving.RUnlock()
+	s.moving.RLock()
+	defer s.moving.RUnlock()
 
-return s.missingBeside(0, block)
+	return s.missingBeside(0, block)
 }
 
 // missingBeside is [Store.Missing] for the store without one segment. No segment has the number 0.
@@ -338,7 +338,7 @@ func (s *Store) missingBeside(ignored uint32, block []byte) ([]byte, error) {
 		// A long span is one record. A short text must not make the store read the long ones of its entry.
 		for _, place := range s.index.placesOf(f.entry) {
 			mayHaveIt := place.Length <= spanBytesMax || int(place.Length) == f.size
-if mayHaveIt && place.Segment != ignored {
+			if mayHaveIt && place.Segment != ignored {
 				places = append(places, place)
 			}
 		}
@@ -377,10 +377,10 @@ func (s *Store) list() []segment {
 func (s *Store) with(number uint32, use func(f *os.File, size int64) error) (err error) {
 	s.mu.Lock()
 	i := slices.IndexFunc(s.segments, func(one *segment) bool { return one.number == number })
-if i < 0 {
-s.mu.Unlock()
-return nil
-}
+	if i < 0 {
+		s.mu.Unlock()
+		return nil
+	}
 
 	path := s.path(s.segments[i])
 	f, err := os.OpenFile(path, os.O_RDWR, fileMode) //nolint:gosec // a file of this store

@@ -39,7 +39,9 @@ func DirOf(storeDir string) string { return storeDir + ".snapshots" }
 func nameOf(size int64) string { return fmt.Sprintf("%013d%s", size, suffix) }
 
 // Open opens the snapshot of a ledger's size, or returns [fs.ErrNotExist].
-func (f *Folder) Open(size int64) (*os.File, error) { return os.Open(filepath.Join(f.dir, nameOf(size))) }
+func (f *Folder) Open(size int64) (*os.File, error) {
+	return os.Open(filepath.Join(f.dir, nameOf(size)))
+}
 
 // List returns the snapshots, oldest first. It leaves out files whose beginning is damaged.
 func (f *Folder) List() (list []Info, err error) {

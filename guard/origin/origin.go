@@ -37,7 +37,7 @@ const (
 	Address Kind = iota // a mail address, a public host or an account number that a call acts on
 	Name                // another short argument of a tool that acts
 	Link                // a host that a call connects to, without an effect that names it
-	Unrated             // stands for all targets of a call that are beyond the limits
+	Unrated             // replaces the targets of a call that are beyond the limits
 )
 
 // Target is something that a call acts on or opens.

@@ -180,7 +180,7 @@ func (j *Judge) Ran(call *Call, m Machine, output []byte) {
 	origins.memory.Learn(lessonOf(origins.key, traced, output))
 }
 
-// countsOf returns a rating as a proof has it. An alarm counts as one more target.
+// countsOf returns the counts of a rating for a proof. An alarm counts as one more target.
 func countsOf(rating origin.Rating) effect.Targets {
 	noise := int64(len(rating.Noise))
 	if rating.Alarm != "" {

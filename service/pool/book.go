@@ -22,7 +22,7 @@ const (
 // must share one book, and `bizra models earnings` reads it while they run.
 type book struct {
 	path string
-	// testStep is called before and after each transaction. Its error stands for the death of the process.
+	// testStep is called before and after each transaction. A test returns an error to simulate a crash.
 	testStep func() error
 
 	mu    sync.Mutex // spares this process the polling for the file's lock

@@ -325,7 +325,7 @@ func (t *tab) submitPending(ctx context.Context, bank Bank) ([]byte, error) {
 }
 
 // settle replaces the highest cost of a call by what it has cost. signed and fault are the results of [Call.verify].
-// It returns that fault, or one of the receipt's amounts.
+// It returns that fault, or an error if the receipt's amounts are wrong.
 func (t *tab) settle(signed *receipt.Receipt, fault error) error {
 	cost := t.Terms.cost(t.parsed, t.events, t.answer)
 	defer t.lock()()
