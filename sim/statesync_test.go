@@ -125,3 +125,25 @@ func TestARegionJoinsAPrunedFederation(t *testing.T) {
 		})
 	}
 }
+
+// The entry that names the new voter is pruned, and the member's ledger knows only the founder.
+func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
+	twoMembers := func(c *Config) {
+		pruningRegions(1)(c)
+		c.Members = 2
+	}
+	bubble(t, twoMembers, func(t *testing.T, w *World) {
+		founder, heir, member := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
+		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
+		noError(t, member.Stop())
+
+		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
+		w.quiet(t, 20*time.Second)
+		(&grown{World: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		w.outliveATile(t, 6)
+
+		noError(t, start([]*Node{member}))
+		w.within(t, 15*time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
+		w.wantAllPrunedWithoutAlarm(t)
+	})
+}

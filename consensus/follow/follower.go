@@ -126,6 +126,7 @@ type Follower struct {
 
 	survey         survey
 	offering       []peer.ID       // said in the last survey that they have pruned
+	unconfirmed    lack            // since when only one peer has said so
 	snapshotFrom   peer.ID         // sent the snapshot that state sync imports, if known
 	edgesTried     map[peer.ID]int // see [syncAttempt.fetchEdge]
 	snapshotFailed bool            // a snapshot was invalid, so entries are welcome even if they will be pruned

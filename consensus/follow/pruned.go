@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -15,6 +16,9 @@ import (
 
 // surveyMax is how many peers are asked for pruned entries, nearest first.
 const surveyMax = 16
+
+// secondPeerWait is long enough for other peers to restart.
+const secondPeerWait = 10 * time.Minute
 
 // prunedError is the answer of a peer whose entries begin after the replica's end.
 type prunedError struct{ first int64 }
@@ -68,20 +72,24 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 	}
 
 	clear(f.survey)
-	isNews := !slices.Equal(f.offering, pruned)
 	f.offering = pruned
 	if f.cfg.Sync == nil {
 		return false
 	}
 
 	nothingToLose := f.at.size == 0
-	believed := nothingToLose || f.credible(pruned)
-	if !believed && isNews {
-		f.cfg.Logger.Warn("state sync waits until a second peer confirms that the entries are pruned: "+
-			"start another node that this one knows, or join again with a new home",
-			"peer", pruned[0], "size", f.at.size)
+	return nothingToLose || f.credible(pruned) || f.waitedForSecondPeer(pruned[0])
+}
+
+// waitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens to
+// a member whose region was recovered while it was away. State sync then keeps the old store, in case the peer lies.
+func (f *Follower) waitedForSecondPeer(first peer.ID) bool {
+	if f.unconfirmed.size != f.at.size {
+		f.unconfirmed = lack{since: time.Now(), size: f.at.size}
+		f.cfg.Logger.Warn("state sync waits until a second peer confirms that the entries are pruned",
+			"peer", first, "size", f.at.size, "at_most", secondPeerWait)
 	}
-	return believed
+	return time.Since(f.unconfirmed.since) >= secondPeerWait
 }
 
 // credible reports whether the word of these peers is enough to give up data. That takes two peers, or a region's only

@@ -109,7 +109,9 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 	if err := errors.Join(err, a.closeStore()); err != nil {
 		return err
 	}
-	return a.approve(a.follower.at.size, a.bound)
+
+	confirmed := a.follower.credible(a.follower.offering)
+	return a.approve(a.follower.at.size, a.bound, confirmed)
 }
 
 // ownCertificate returns what a replica of this node's region is bound to: its newest certified checkpoint.

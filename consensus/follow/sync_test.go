@@ -428,3 +428,16 @@ func (s fillingStore) Commit(writes []store.Write) error {
 	}
 	return s.Store.Commit(writes)
 }
+
+func TestOnePeerIsEnoughInTheEnd(t *testing.T) {
+	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
+		v.voteAndLeave()
+		o.age()
+
+		v.mesh.add("a1", rewriting(o.handler(), func(r *requestBody) { r.PrefersSnapshot = true }))
+		v.mesh.add("a2", nil)
+
+		v.start(2 * secondPeerWait)
+		v.wantMirror(256, 1)
+	})
+}

@@ -120,8 +120,8 @@ func renameDir(from, to string) error {
 }
 
 // approve returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound to these
-// checkpoints.
-func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint) error {
+// checkpoints. confirmed says whether enough peers have pruned what it lacks.
+func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint, confirmed bool) error {
 	st, err := s.OpenStore(s.path(folderImporting))
 	if err != nil {
 		return StoreError(err)
@@ -142,7 +142,7 @@ func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint) error {
 
 	// Without a proof that the new ledger extends the old one, the old store may be the only evidence of a fork.
 	s.asideSize = 0
-	if s.KeepAll || !proved {
+	if s.KeepAll || !proved || !confirmed {
 		s.asideSize = size
 	}
 	return ErrSynced
