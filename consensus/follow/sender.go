@@ -202,5 +202,8 @@ func frameOf(src *Source, pos *position) (f *frame, err error) {
 	if no != nil {
 		return f, no
 	}
-	return f, f.compress()
+	if err := f.compress(); err != nil {
+		return f, err
+	}
+	return f, nil
 }

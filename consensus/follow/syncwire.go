@@ -41,7 +41,7 @@ func (p *filePart) check() error {
 	}
 	if p.Total > snapshot.BytesMax || p.end() > p.Total {
 		return fmt.Errorf("%w: bytes up to %d of a snapshot of %d bytes, at most %d",
-			ErrMalformed, p.end(), p.Total, int64(snapshot.BytesMax))
+			ErrMalformed, p.end(), p.Total, snapshot.BytesMax)
 	}
 	return nil
 }

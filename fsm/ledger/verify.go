@@ -32,7 +32,7 @@ func (c *Corruption) Error() string {
 	return fmt.Sprintf("ledger is corrupt: %s of entry %d: %s", c.Part, c.Index, c.Detail)
 }
 
-func missing(part Part, index int64) error { return &Corruption{part, index, "missing"} }
+func missingEntry(index int64) error { return &Corruption{PartEntry, index, "missing"} }
 
 func badHash(index, stored int64, detail string) error {
 	level, n := tlog.SplitStoredHashIndex(stored)
@@ -62,7 +62,7 @@ func (v View) Verify(
 		return err
 	}
 	if begins.first > 0 && begins.first >= size {
-		return missing(PartEntry, begins.first)
+		return missingEntry(begins.first)
 	}
 
 	verified := begins.tree()

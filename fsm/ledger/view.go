@@ -92,7 +92,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 		return nil, err
 	}
 	if index < size {
-		return nil, missing(PartEntry, index)
+		return nil, missingEntry(index)
 	}
 	return nil, fmt.Errorf("entry %d of %d: %w", index, size, ErrOutOfRange)
 }
@@ -156,7 +156,7 @@ func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 	upper := appendNumberKey(nil, prefixEntry, to)
 	err := v.Scan(lower, upper, func(key, entry []byte) error {
 		if !isKey(key, prefixEntry, from) {
-			return missing(PartEntry, from)
+			return missingEntry(from)
 		}
 		if !visit(entry) {
 			// End the range here, so that the rest does not count as missing.
@@ -168,7 +168,7 @@ func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 		return nil
 	})
 	if err == nil && from < to {
-		return missing(PartEntry, from)
+		return missingEntry(from)
 	}
 	return err
 }

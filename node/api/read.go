@@ -87,9 +87,9 @@ func (s *Server) fromView(
 	return rep, err
 }
 
-func (a args) digest() (digest [32]byte, ok bool) {
-	ok = pci.DecodeHex(digest[:], a[idParam])
-	return digest, ok
+func (a args) digest() (digest [32]byte) {
+	pci.DecodeHex(digest[:], a[idParam]) // the route has checked its form
+	return digest
 }
 
 // pageOf converts one page of a list. The list must have one item more than the page if there is another page. That one
@@ -181,7 +181,7 @@ func (s *Server) patterns(r *http.Request, a args) (*reply, error) {
 
 func (s *Server) pattern(r *http.Request, a args) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
-		digest, _ := a.digest()
+		digest := a.digest()
 		return jsonReply(s.backend.Pattern(ctx, digest))
 	})
 }

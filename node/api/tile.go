@@ -50,7 +50,7 @@ func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 
 func (s *Server) document(r *http.Request, a args) (*reply, error) {
 	return s.workView(r.Context(), Stale, func(context.Context, view) (*reply, error) {
-		digest, _ := a.digest()
+		digest := a.digest()
 		text, err := s.backend.Document(digest)
 		if err != nil {
 			return nil, err

@@ -22,7 +22,7 @@ const (
 	keepMax Keep = 36_500
 )
 
-// NoArchive, in place of the archive's folder, lets a voter delete entries that no backup has.
+// NoArchive is given in place of the archive's folder. It lets a voter delete entries that no backup has.
 const NoArchive = "none"
 
 // ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.

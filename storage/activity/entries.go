@@ -111,11 +111,11 @@ func (w *Writer) addEntries(list []wire.Entry) {
 
 		// Only the actions of proofs have a dot in their names.
 		if strings.Contains(entry.Action, ".") {
-key := slot{slotOf(entry.Recorded().Time()), gate}
-counts[key]++
-newest[key] = entry.Index
-}
-}
+			key := slot{slotOf(entry.Recorded().Time()), gate}
+			counts[key]++
+			newest[key] = entry.Index
+		}
+	}
 
 	for g, indexes := range groups {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
@@ -126,48 +126,48 @@ newest[key] = entry.Index
 	}
 
 	for c, n := range counts {
-w.exec(`INSERT INTO gates VALUES (?, ?, ?3, ?4) ON CONFLICT DO UPDATE SET n = n + ?3, newest = ?4`,
-c.slot, c.gate, n, newest[c])
-}
+		w.exec(`INSERT INTO gates VALUES (?, ?, ?3, ?4) ON CONFLICT DO UPDATE SET n = n + ?3, newest = ?4`,
+			c.slot, c.gate, n, newest[c])
+	}
 
-w.addSessions(list)
+	w.addSessions(list)
 }
 
 // addSessions updates the sessions of some results of [Keys].
 func (w *Writer) addSessions(list []wire.Entry) {
-sessions := map[string]wire.ActiveSession{}
-exists := map[string]bool{}
-for i := range list {
-entry := &list[i]
-if entry.Session == "" {
-continue
-}
+	sessions := map[string]wire.ActiveSession{}
+	exists := map[string]bool{}
+	for i := range list {
+		entry := &list[i]
+		if entry.Session == "" {
+			continue
+		}
 
-// Proofs from before a session opened are not its steps, so its count starts again.
-if entry.Action == action.SessionOpen && entry.Gate == "" {
-w.exec(`DELETE FROM sessions WHERE id = ?`, entry.Session)
-delete(sessions, entry.Session)
-}
+		// Proofs from before a session opened are not its steps, so its count starts again.
+		if entry.Action == action.SessionOpen && entry.Gate == "" {
+			w.exec(`DELETE FROM sessions WHERE id = ?`, entry.Session)
+			delete(sessions, entry.Session)
+		}
 
-s := sessions[entry.Session]
-s.Newest = entry.Index
-s.Active = entry.Time
-if entry.Gate == "" {
-exists[entry.Session] = true // even if the entry that opened it is pruned
-} else {
-s.Denied++
-}
-sessions[entry.Session] = s
-}
+		s := sessions[entry.Session]
+		s.Newest = entry.Index
+		s.Active = entry.Time
+		if entry.Gate == "" {
+			exists[entry.Session] = true // even if the entry that opened it is pruned
+		} else {
+			s.Denied++
+		}
+		sessions[entry.Session] = s
+	}
 
-const change = `SET newest = ?1, active = ?3, denied = denied + ?4`
-for id, s := range sessions {
-statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
-if exists[id] {
-statement = `INSERT INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
-}
-w.exec(statement, s.Newest, id, int64(s.Active), s.Denied)
-}
+	const change = `SET newest = ?1, active = ?3, denied = denied + ?4`
+	for id, s := range sessions {
+		statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
+		if exists[id] {
+			statement = `INSERT INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
+		}
+		w.exec(statement, s.Newest, id, int64(s.Active), s.Denied)
+	}
 }
 
 // newestEntries merges one page of each class.

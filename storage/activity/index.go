@@ -85,14 +85,14 @@ PRAGMA user_version = %d;`
 // If the file is deleted or damaged, the next transaction creates a new one. The sources are then read again from the
 // beginning.
 type Index struct {
-	path string // "" if the index is in memory
-	db   *sql.DB
+	path   string // "" if the index is in memory
+	db     *sql.DB
 	packer packer
 
 	writing  sync.Mutex // held during a transaction
 	write    *sql.Conn
 	prepared map[string]*sql.Stmt // prepared statements of write, by their text
-	unsent   atomic.Bool                 // the index lists calls to send to a receiver
+	unsent   atomic.Bool          // the index lists calls to send to a receiver
 	file     atomic.Pointer[fs.FileInfo]
 
 	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
@@ -122,8 +122,8 @@ func OpenInMemory(ctx context.Context) (*Index, error) {
 func openSource(ctx context.Context, path, source string) (*Index, error) {
 	packer, err := newPacker()
 	if err != nil {
- return nil, err
-}
+		return nil, err
+	}
 
 	db, err := sql.Open("sqlite", fmt.Sprintf("%s&_pragma=busy_timeout(%d)", source, busyTimeout.Milliseconds()))
 	if err != nil {
@@ -232,8 +232,8 @@ func (x *Index) connect(ctx context.Context) error {
 		return err
 	}
 	if err := x.enableShrinking(ctx); err != nil {
-return err
-}
+		return err
+	}
 
 	return x.transact(ctx, func() error {
 		var version, tables int
@@ -257,12 +257,12 @@ return err
 // enableShrinking makes a new file give its free pages back to the file system. Only VACUUM can change that setting,
 // and it costs nothing while the file is empty.
 func (x *Index) enableShrinking(ctx context.Context) error {
-var tables int
-err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema`).Scan(&tables)
-if err == nil && tables == 0 && x.path != "" {
-_, err = x.write.ExecContext(ctx, `PRAGMA auto_vacuum = FULL; VACUUM`)
-}
-return err
+	var tables int
+	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema`).Scan(&tables)
+	if err == nil && tables == 0 && x.path != "" {
+		_, err = x.write.ExecContext(ctx, `PRAGMA auto_vacuum = FULL; VACUUM`)
+	}
+	return err
 }
 
 // Close closes the index.

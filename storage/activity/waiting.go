@@ -96,8 +96,8 @@ func (w *Writer) answer(view *fsm.View, entry *fsm.Entry) error {
 	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
 	if row == nil || isLater {
 		row = w.findInEntry(number(data, "request"), func(r *Row) bool {
-return r.AgentID == agentID && r.Request != "" && r.Request == text(data, "call")
-})
+			return r.AgentID == agentID && r.Request != "" && r.Request == text(data, "call")
+		})
 	}
 
 	return w.Change(row, func(r *Row) {

@@ -295,7 +295,7 @@ func (w *Writer) save(row *Row) error {
 	w.err = cmp.Or(w.err, err)
 
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
-		?, iif(?10 IS NULL, NULL, nullif(?, '')), nullif(?, ''))`,
+		?, CASE WHEN ?10 IS NOT NULL THEN nullif(?, '') END, nullif(?, ''))`,
 		row.Ran, row.Number, row.AgentID, row.Decision, packed, row.Entry, row.Record, row.Line,
 		short(row.Head), short(row.Awaits), ends, row.Replicas, wire.ShortID(cmp.Or(row.Request, row.Used)))
 	w.count(row, 1)

@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"runtime"
@@ -31,11 +32,11 @@ const (
 func main() {
 	err := errors.New("usage: packing STATE_FOLDER REGION")
 	if len(os.Args) == 3 {
-		err = compare(context.Background(), os.Args[1], os.Args[2])
+		err = compare(context.Background(), os.Stdout, os.Args[1], os.Args[2])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "packing:", err)
-		os.Exit(1)
+		os.Exit(1) //nolint:forbidigo // this is main
 	}
 }
 
@@ -58,7 +59,7 @@ func open(dir string, o pebblestore.Options) (*pebblestore.Store, error) {
 	return pebblestore.Open(dir, o)
 }
 
-func compare(ctx context.Context, dir, region string) (err error) {
+func compare(ctx context.Context, out io.Writer, dir, region string) (err error) {
 	st, err := open(dir, pebblestore.Options{ReadOnly: true})
 	if err != nil {
 		return err
@@ -74,7 +75,7 @@ func compare(ctx context.Context, dir, region string) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%d entries; each has %d bytes in this store, and %d in tiles with gzip\n",
+	fmt.Fprintf(out, "%d entries; each has %d bytes in this store, and %d in tiles with gzip\n",
 		from.entries, own/from.entries, zipped)
 
 	var ratios []float64
@@ -89,12 +90,12 @@ func compare(ctx context.Context, dir, region string) (err error) {
 		plain := runs[false]
 		packed := runs[true]
 		ratios = append(ratios, plain.execute.Seconds()/packed.execute.Seconds())
-		fmt.Printf("plain and packed: %d and %d bytes, %v and %v to execute, %v and %v for a random read\n",
+		fmt.Fprintf(out, "plain and packed: %d and %d bytes, %v and %v to execute, %v and %v for a random read\n",
 			plain.bytes, packed.bytes, plain.execute, packed.execute, plain.read, packed.read)
 	}
 
 	slices.Sort(ratios)
-	fmt.Printf("throughput with packing: %.2f of that without (%.2f to %.2f)\n",
+	fmt.Fprintf(out, "throughput with packing: %.2f of that without (%.2f to %.2f)\n",
 		ratios[pairs/2], ratios[0], ratios[pairs-1])
 	return nil
 }

@@ -80,7 +80,7 @@ func TestDamageIsNamed(t *testing.T) {
 			}
 			if b = test.change(b); b == nil {
 				err = os.Remove(path)
-				path = path[:strings.Index(path, ".000")] // only its name said where it ends
+				path, _, _ = strings.Cut(path, ".000") // only its name said where it ends
 			} else {
 				err = os.WriteFile(path, b, 0o600)
 			}
