@@ -20,7 +20,7 @@ TEST_ALL ?= lint test-sdk $(addprefix check-,browser lake archive timed gates mo
 # The other modules that `make lint` checks. The linter compiles their dependencies.
 LINT_MODULES ?= storage/lake test/bench deploy/monitoring test/e2e/services
 # `make check-upgrade` starts from the last release. Until there is one, it starts from the oldest commit with today's data formats.
-UPGRADE_FROM ?= 261d0b6e
+UPGRADE_FROM ?= 5d73210f
 export TEST_TIMEOUT TEST_FLAGS UPGRADE_FROM
 # The benchmarks that `make bench` runs.
 WHAT ?= micro etcd
