@@ -96,6 +96,11 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 		if err != nil {
 			return err
 		}
+
+		// The person sees the memory and not the call, and any agent can ask under an id that it has seen.
+		if !call.Local {
+			return fmt.Errorf("the request %s is no longer this machine's, so it was not approved", call.ID)
+		}
 		if err := call.Check(approver.Once); err != nil {
 			return err
 		}

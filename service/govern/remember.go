@@ -71,7 +71,7 @@ func (m *MemoryAttempt) MustWait() bool {
 	return m.att.ruled.Verdict == effect.Ask && !slices.ContainsFunc(m.att.ruled.Asking, asksTeam)
 }
 
-// Wait makes the note wait for a person, and returns the id for `bizra approve`. The error says why it cannot wait, for
+// Wait makes the note wait for a person, and returns the whole id of its call. The error says why it cannot wait, for
 // example because it was rejected.
 func (m *MemoryAttempt) Wait(ctx context.Context) (id string, err error) {
 	governor := m.governor
@@ -89,10 +89,13 @@ func (m *MemoryAttempt) Wait(ctx context.Context) (id string, err error) {
 	if err == nil && att.waits {
 		denial, err = governor.storeAndDeliver(ctx, att, denial)
 	}
-	if err == nil && denial.Approval == "" {
-		err = errors.New(denial.Reason)
+	if err != nil {
+		return "", err
 	}
-	return denial.Approval, err
+	if denial.Approval == "" {
+		return "", errors.New(denial.Reason)
+	}
+	return att.request.Call, nil
 }
 
 // Done forgets the request of a note that is stored, or that the region has denied.

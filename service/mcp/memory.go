@@ -10,6 +10,7 @@ import (
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/memory"
 )
 
@@ -122,7 +123,8 @@ func remember(ctx context.Context, store *memory.Store, args rememberArgs) (stri
 	}
 	if stored.Waiting != "" {
 		return "", fmt.Errorf("not stored yet: a person must approve this memory. "+
-			"Ask the user to run `bizra approve %s` in a terminal, then repeat the same call", stored.Waiting)
+			"Ask the user to run `bizra approve %s` in a terminal, then repeat the same call",
+			wire.ShortID(stored.Waiting))
 	}
 
 	text := fmt.Sprintf("Stored as %.*s.", memory.IDDigits, stored.ID)

@@ -64,8 +64,8 @@ type Note struct {
 // Stored is the result of [Store.Remember].
 type Stored struct {
 	client.Remembered
-	// Waiting is the id for `bizra approve`, if nothing is stored yet. After the approval, the same call stores the
-	// note.
+	// Waiting is the whole id of the call, if nothing is stored yet. After its approval, the same call stores the note.
+	// People get its [wire.ShortID].
 	Waiting string
 }
 
@@ -91,8 +91,8 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 	})
 }
 
-// RememberApproved is [Store.Remember] for a person who is present. If the note waits, it calls approve with the id of
-// the call, and tries again.
+// RememberApproved is [Store.Remember] for a person who is present. If the note waits, it calls approve with the whole
+// id of the call, and tries again. A short id would not do, because an agent can make another call that has it too.
 func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(call string) error) (*Stored, error) {
 	stored, err := s.Remember(ctx, n)
 	if err != nil || stored.Waiting == "" {
@@ -104,7 +104,8 @@ func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(call 
 
 	stored, err = s.Remember(ctx, n)
 	if err == nil && stored.Waiting != "" {
-		return nil, fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again", stored.Waiting)
+		return nil, fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again",
+			wire.ShortID(stored.Waiting))
 	}
 	return stored, err
 }

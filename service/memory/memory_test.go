@@ -201,6 +201,9 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 		if err != nil || id == "" || len(found) != 1 {
 			t.Fatalf("the inbox has %+v under %q (%v, %v), want the memory", found, id, err, flushErr)
 		}
+		if id != found[0].Call {
+			t.Errorf("the memory waits under %q, want the whole id %q: an import signs by it", id, found[0].Call)
+		}
 		return &found[0]
 	}
 
