@@ -7,6 +7,20 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
+func TestExpandTilde(t *testing.T) {
+	t.Setenv("HOME", "/home/ann")
+	for path, want := range map[string]string{
+		"~":      "/home/ann",
+		"~/shop": "/home/ann/shop",
+		"~bob":   "~bob",
+		"a/~/b":  "a/~/b",
+	} {
+		if got := format.ExpandTilde(path); got != want {
+			t.Errorf("ExpandTilde(%q) = %q, want %q", path, got, want)
+		}
+	}
+}
+
 func TestParseTime(t *testing.T) {
 	now := time.Date(2026, 12, 21, 14, 30, 0, 0, time.FixedZone("", 3600))
 	for text, want := range map[string]string{

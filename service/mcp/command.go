@@ -16,6 +16,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/bizra/bizra/internal/format"
 )
 
 // exitTimeout is the time between SIGTERM and SIGKILL.
@@ -118,10 +120,7 @@ func FoldersIn(args []string) (folders []string) {
 // Absolute returns the absolute form of a path in a client's settings, or "" if there is none. No shell has replaced
 // the ~ in it.
 func Absolute(name string) string {
-	if strings.HasPrefix(name+"/", "~/") {
-		name = os.Getenv("HOME") + name[1:]
-	}
-	folder, _ := filepath.Abs(name)
+	folder, _ := filepath.Abs(format.ExpandTilde(name))
 	return folder
 }
 

@@ -11,10 +11,10 @@ import (
 
 	form "github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/settings"
 )
 
 var (
@@ -76,12 +76,12 @@ func (s *Store) resolveAll(names []string) (all []string, err error) {
 // folderIn returns the absolute path in a scope such as project:~/shop.
 func (s *Store) folderIn(scope string) (folder string, ok bool) {
 	path, isProject := strings.CutPrefix(scope, form.ProjectPrefix)
-	switch {
-	case !isProject:
+	if !isProject {
 		return "", false
-	case path == "~" || strings.HasPrefix(path, "~/"):
-		return filepath.Join(settings.HomeFolder(), path[1:]), true
-	case filepath.IsAbs(path):
+	}
+
+	path = format.ExpandTilde(path)
+	if filepath.IsAbs(path) {
 		return filepath.Clean(path), true
 	}
 	return filepath.Join(s.folder, path), strings.Contains(path, "/") || path == "." || path == ".."

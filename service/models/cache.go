@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 )
 
 const (
@@ -83,11 +84,11 @@ func (c *cache) digest(weights string) string {
 		return weights
 	}
 
-	version := stamp(expand(weights))
+	version := stamp(format.ExpandTilde(weights))
 	digest, ok := c.get(version)
 	if !ok && version != "" {
 		select {
-		case c.wanted <- expand(weights):
+		case c.wanted <- format.ExpandTilde(weights):
 		default: // the next request asks again
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -265,13 +264,6 @@ func loopback(host string) bool { return host == "localhost" || net.ParseIP(host
 
 // rooted reports whether a path means the same in every working directory.
 func rooted(path string) bool { return filepath.IsAbs(path) || strings.HasPrefix(path, "~/") }
-
-func expand(path string) string {
-	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(path, "~/") {
-		return home + path[1:]
-	}
-	return path
-}
 
 // speaks reports whether the backend has one of the [APIs].
 func (b *Backend) speaks(api string) bool { return len(b.APIs) == 0 || slices.Contains(b.APIs, api) }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // apiMessages is Anthropic's API. Its base URLs and its header for the key differ from those of OpenAI's APIs.
@@ -112,7 +113,7 @@ func readSecret(setting string) string {
 	if source == "env" {
 		return strings.TrimSpace(os.Getenv(where))
 	}
-	text, _ := readStart(expand(where), 8<<10)
+	text, _ := readStart(format.ExpandTilde(where), 8<<10)
 	return strings.TrimSpace(string(text))
 }
 
