@@ -122,7 +122,7 @@ func writeLaptopBacklog(line lineFunc, status *install.Status) {
 		line("approvals", "off: %s", status.NoApproval)
 	}
 	if status.Waiting > 0 {
-		line("waiting", "%s for your approval: `bizra approve`", format.Count(status.Waiting, "call", "calls"))
+		line("waiting", "%s for an approval: `bizra approve`", format.Count(status.Waiting, "call", "calls"))
 	}
 }
 

@@ -292,8 +292,11 @@ func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir strin
 	}
 
 	return showf(cmd, report,
-		"region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --data-dir %s\n"+
-			"Then add voters:   bizra invite voter --uses 2\n%s",
+		"region %s continues%s with %d entries; its only voter is %s\n\n"+
+			"Start it locally:  bizra node --data-dir %[5]s --http 127.0.0.1:8420 --listen /ip4/127.0.0.1/tcp/4420\n"+
+			"Repeat the lost revocations and erasures, and stop it.\n"+
+			"Start it for all:  bizra node --data-dir %[5]s\n"+
+			"Then add voters:   bizra invite voter --uses 2\n%[6]s",
 		report.Region, as, report.Entries, report.Survivor, format.Shell(dir), keys)
 }
 

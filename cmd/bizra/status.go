@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"text/tabwriter"
 
@@ -41,7 +42,7 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 			opts.noteSource(cmd)
 			err := ofNode(cmd, args)
 			if ok && unreached(err) {
-				return whyNoService()
+				return whyNothingRuns(home)
 			}
 			return err
 		},
@@ -52,8 +53,13 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 	return cmd
 }
 
-// whyNoService returns [userdir.ErrNotSetUp]. After calls in local mode, it also says where their records are.
-func whyNoService() error {
+// whyNothingRuns says what to start on a machine where no node answers.
+func whyNothingRuns(home userdir.Dir) error {
+	if _, err := os.Stat(home.Server()); err == nil {
+		return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
+			format.Tilde(home.Server()))
+	}
+
 	if gov, _ := governorIfSetUp(); gov != nil && gov.IsLocal() {
 		return fmt.Errorf("%w, which takes over the record of local mode; `bizra log` shows it", userdir.ErrNotSetUp)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"strings"
 	"testing"
 
@@ -10,6 +11,17 @@ import (
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/userdir"
 )
+
+func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
+	home := userdir.Dir(t.TempDir())
+	if err := os.MkdirAll(home.Server(), 0o700); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := whyNothingRuns(home); !strings.Contains(err.Error(), "repeat the `bizra node` command") {
+		t.Errorf("with a server's data and no node: %v, want how to start that server", err)
+	}
+}
 
 func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
 	for _, c := range []struct {
@@ -151,7 +163,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			"2 records that the ledger does not have in full; `bizra status --verbose` says where",
 		},
 		"calls need an approval": {
-			func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approve`",
+			func(s *install.Status) { s.Waiting = 2 }, "2 calls for an approval: `bizra approve`",
 		},
 	} {
 		s := &install.Status{

@@ -43,7 +43,8 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	makesHome := o.init != "" || len(cfg.Join) > 0
 	if cfg.Home == "" && !makesHome {
 		return cfg, usage.Errorf(
-			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join")
+			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join" +
+				"; to resume a node, repeat the command that first started it")
 	}
 
 	cfg.Listen = multiaddrs(o.listen)
