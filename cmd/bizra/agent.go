@@ -158,7 +158,7 @@ func newAgentTeamsCommand() *cobra.Command {
 		Long: `teams replaces all teams of NAME. Rules select by teams, a team's memories need membership, and a
 rule can demand the signature of a team's approver. A team exists as soon as it has a member.
 
-NAME is from "bizra agent list" or "bizra access list". That of an invitation or a laptop stands for all its present
+NAME is from "bizra agent list" or "bizra access list". The name of an invitation or a laptop covers all its present
 and future agents. A laptop's approver has a name and teams of its own.
 
 Only an operator can do this. After "bizra up" without a team, that is you, with the key that approves calls.`,

@@ -19,7 +19,7 @@ type Answered struct {
 	FirstTokenMillis *int64 `json:"first_token_ms,omitempty"`
 	TookMillis       int64  `json:"took_ms"`
 
-	Estimated    bool `json:"estimated,omitempty"`     // the backend did not report the counts
+	Estimated    bool `json:"estimated,omitempty"`     // the backend's counts were missing or unclear
 	Interrupted  bool `json:"interrupted,omitempty"`   // the client, the backend or the gateway broke the answer off
 	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the answer or the prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON

@@ -164,7 +164,7 @@ func quote(text string) []byte {
 
 // splitBatch returns the messages of a batch, which the revision 2025-03-26 allows. It returns nil for any other line.
 func splitBatch(line []byte) (batch []json.RawMessage) {
-	// It stops at the first other element, because a long list of numbers would take many times its size in memory.
+	// The elements are read one by one. Decoding a long list of numbers at once would take many times its size in RAM.
 	list := json.NewDecoder(bytes.NewReader(line))
 	if first, _ := list.Token(); first != json.Delim('[') || !json.Valid(line) {
 		return nil

@@ -155,8 +155,8 @@ func (r *report) writes() int64 {
 	return max(r.count(countWrites), r.count(countAnthropicWrites), r.count(countMinuteWrites)+r.count(countHourWrites))
 }
 
-// usage returns the tokens of a report. Providers disagree on what the input and the output include, so it goes by
-// what adds up.
+// usage returns the tokens of a report. Providers disagree on what the input and the output include. So it chooses the
+// reading in which the counts add up to the reported total.
 func (r *report) usage(api API) Usage {
 	input := r.count(countInput)
 	output := r.count(countOutput)
