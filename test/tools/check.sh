@@ -46,8 +46,8 @@ race) ## Test the concurrent packages with the race detector (needs a C compiler
 	# The detector still finds races, because it checks the happens-before order.
 	CGO_ENABLED=1 GOMAXPROCS=1 "$GO" test -vet off -p "$(getconf _NPROCESSORS_ONLN)" -race -timeout "$timeout" "$@"
 	;;
-fuzz) ## Run each fuzz target for 20 s; FUZZTIME=2m for longer
-	test/tools/fuzz.sh "${FUZZTIME:-20s}"
+fuzz) ## Run each fuzz target for 20 s; FUZZTIME=2m for longer, FLAGS=guard for one folder
+	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
 	;;
 cover) ## Run every test, print which part of each package they cover, and fail below 90 % in total
 	test/tools/cover.sh "${COVER_MIN:-90}" "$timeout"

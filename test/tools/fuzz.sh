@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs every fuzz target of the programs, one after the other.
-# usage: test/tools/fuzz.sh TIME
-#   TIME  per target, as go test -fuzztime takes it: 20s, 500x
+# usage: test/tools/fuzz.sh TIME [FOLDER…]
+#   TIME    per target, as go test -fuzztime takes it: 20s, 500x
+#   FOLDER  run only the targets in and below it, such as fsm or guard/secret
 #
 # If a target fails, go test writes the input into testdata/fuzz of its package.
 # Commit it with the fix, so that `go test` repeats it.
@@ -9,7 +10,9 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 GO=${GO:-go}
 export BIZRA_E2E=1
-fuzztime=${1:?usage: test/tools/fuzz.sh TIME}
+fuzztime=${1:?usage: test/tools/fuzz.sh TIME [FOLDER…]}
+shift
+[ $# -gt 0 ] || set -- .
 # Coverage guidance needs every package to be compiled again. For a run of a few seconds, that is not worth the time.
 guided=(-fuzz=.)
 [[ $fuzztime =~ ^[1-5]s$ ]] && guided=()
@@ -25,10 +28,24 @@ run_target() {
 		-test.fuzzcachedir "$found/$1") 2>&1 | tee "$log"
 }
 
+# is_below DIRECTORY FOLDER… reports whether one of the folders contains the directory.
+is_below() {
+	local folder
+	for folder in "${@:2}"; do
+		[[ $1/ != "$(cd "$folder" && pwd)"/* ]] || return 0
+	done
+	return 1
+}
+
+for folder in "$@"; do
+	[ -d "$folder" ] || { echo "fuzz: there is no folder $folder" >&2; exit 2; }
+done
+
 passed=0
 failed=()
 while IFS=$'\t' read -r package dir; do
 	[ -n "$dir" ] || continue
+	is_below "$dir" "$@" || continue
 	names=$(cat "$dir"/*_test.go 2>/dev/null | sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' | sort -u)
 	[ -n "$names" ] || continue
 	"$GO" test -C "$dir" -c "${guided[@]}" -o "$work/test" . # once, not for each target
