@@ -78,7 +78,7 @@ test test-e2e: export RAPID_SEED ?= 1
 .PHONY: test
 # The programs are built first, because that compiles most dependencies and shows its progress. `make lint` runs vet.
 test: build ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
-	@echo "Testing. Each package prints a line when it is done. The first run takes about ten minutes on two cores."
+	@echo "Testing. Each package prints a line when it is done. The first run takes six to ten minutes on two cores."
 	$(GO) test $(FAST_COMPILER) -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) ./...
 
 .PHONY: test-e2e
