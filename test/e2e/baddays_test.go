@@ -141,7 +141,8 @@ var badDays = []badDay{
 		name: "member far away on a slow link",
 		harm: func(l *lab) {
 			l.Host("member").Delay(farAway)
-			l.fallBehind("member", 1000, "512kbit")
+			// The link carries about 300 packed entries a second, and doctor is silent about a short delay.
+			l.fallBehind("member", 7000, "512kbit")
 		},
 		says:    []verdict{{"member", `FAULT .* member is .* entries behind…its link`}, {"a-1", healthy}},
 		serving: "member",
