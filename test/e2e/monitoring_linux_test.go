@@ -102,7 +102,20 @@ func work(t *testing.T, r *Region) {
 		t.Fatal(err)
 	}
 
-	vague := workload.TransitionStep("s-4", "active", opened.Receipt.Head, "")
+	// Only a step with targets has a measured SNR.
+	rated := workload.TransitionStep("s-4", "computing", opened.Receipt.Head, "")
+	rated.Data["via"] = []any{"active"}
+	rated.Data["targets"] = map[string]any{"signal": 1, "noise": 0}
+	if _, err := agent.Submit(t.Context(), rated); err != nil {
+		t.Fatalf("a step with a target: %v", err)
+	}
+
+	opened, err = agent.Submit(t.Context(), workload.OpenStep(r.Name, "s-5"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	vague := workload.TransitionStep("s-5", "active", opened.Receipt.Head, "")
 	delete(vague.Data, "meta")
 	var refused *pci.Reject
 	if _, err := agent.Submit(t.Context(), vague); !errors.As(err, &refused) || refused.Code != pci.RejectFateViolation {
