@@ -108,7 +108,13 @@ func (r row) addProof(e *fsm.Entry) {
 
 // addEffects uses the words of the entry, because those of [effect.Effect.String] may change with a release.
 func (r row) addEffects(effects []effect.Effect) {
-	var all, labels []string
+	// Queries tell calls from other steps by this column. So a call without effects has an empty list, and not null.
+	if effects == nil {
+		return
+	}
+
+	all := []string{}
+	var labels []string
 	for _, e := range effects {
 		words := strings.Join(e.Words(), " ")
 		for _, label := range e.Labels.Names() {

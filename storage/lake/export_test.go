@@ -340,6 +340,25 @@ func TestColumns(t *testing.T) {
 	}
 }
 
+func TestOnlyACallHasAListOfEffects(t *testing.T) {
+	s := newSource(t, oneRegion())
+	agent, at := s.Session("ada", "work")
+	call := fsmtest.Transition(at.Session, "computing", "effects", []any{})
+	s.Submit(agent.Sign("session.transition", call, at.Head))
+	s.certify()
+
+	cfg := s.config()
+	must(Export(t.Context(), cfg))
+	rows, _ := contents(t, cfg, s.name())
+	if got := rows[3]["effects"]; got != nil {
+		t.Errorf("a step that is no call has the effects %#v, want null", got)
+	}
+	if got := rows[4]["effects"]; !reflect.DeepEqual(got, []string{}) {
+		t.Errorf("a call without effects has %#v, want an empty list", got)
+	}
+	wantValid(t, cfg, s.name(), int64(len(rows)))
+}
+
 func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	var rows []row
 	for _, e := range []*fsm.Entry{
