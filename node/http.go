@@ -60,13 +60,18 @@ func (n *Node) startHTTP() (err error) {
 	// These metrics describe the process. Programs with many nodes per process do not listen for HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	n.workers.Go(func() { n.status.KeepHistory(n.ctx, n.registry) })
 	if cfg.Activity, err = n.startActivity(); err != nil {
 		return err
 	}
 
 	cfg.Memories = n.startMemories()
-	return n.serveHTTP(cfg)
+	if err := n.serveHTTP(cfg); err != nil {
+		return err
+	}
+
+	// The history reads the status, which has the listener's address. So it must start after the listener.
+	n.workers.Go(func() { n.status.KeepHistory(n.ctx, n.registry) })
+	return nil
 }
 
 // hasVote reports whether Raft counts this node's vote, as far as the node knows.
