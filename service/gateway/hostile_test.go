@@ -16,7 +16,15 @@ import (
 func TestAKeyInAStreamIsNotRecorded(t *testing.T) {
 	a := newStandIn(t, streams(opening+firstWord+strings.Replace(overloaded, "Overloaded", backendKey, 1)))
 	h := twoInARow(t, a, a)
-	noError(t, h.governor.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+
+	// The gateway's own governor is in use, so the change comes from another one, as that of a command does.
+	command, err := govern.Open(h.governor.Dir)
+	noError(t, err)
+	noError(t, command.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+	if current, err := h.governor.Current(); err != nil || current.Config.Record != settings.RecordFull {
+		t.Fatalf("the gateway does not record in full: %v", err)
+	}
+
 	_, header := h.expect(http.StatusOK, pathMessages, question("a", `"stream":true,`))
 	h.recorded(header.Get(HeaderProof))
 	h.expectNotStored(backendKey)

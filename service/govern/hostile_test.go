@@ -263,8 +263,12 @@ func TestGarbageInTheOutbox(t *testing.T) {
 	if st, err := h.Status(); err != nil || st.Rejected != len(garbage) || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want %d rejected files", st, err, len(garbage))
 	}
-	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION"+strings.Repeat(" open suspended", len(garbage)) {
-		t.Errorf("the ledger has %q", got)
+
+	// Each record has a session of its own, and sessions arrive in any order.
+	got := story(ledger(t, n))
+	before, after, hasCall := strings.Cut(" "+got, " open computing!FATE_VIOLATION")
+	if !hasCall || before+after != strings.Repeat(" open suspended", len(garbage)) {
+		t.Errorf("the ledger has %q, want the denied call and a record for each other row", got)
 	}
 }
 

@@ -144,8 +144,14 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.PassRate != 1 {
 		t.Errorf("the agent's record is %+v, %v; want a pass rate of 1", a, err)
 	}
-	trace, err := c.Trace(t.Context(), proofs[0].session, 0)
-	if err != nil || trace.Total.Calls != red+3 || trace.Total.Wasted != red+2 {
+
+	// The trace comes from the index, which follows the ledger in the background.
+	var trace *client.Trace
+	isIndexed := check.Within(check.Patience, func() bool {
+		trace, err = c.Trace(t.Context(), proofs[0].session, 0)
+		return err == nil && trace.Total.Calls == red+3 && trace.Total.Wasted == red+2
+	})
+	if !isIndexed {
 		t.Errorf("the trace is %+v, %v; want one call that was not wasted", trace, err)
 	}
 }
