@@ -38,7 +38,11 @@ func (p *Proof) Fields(fields *pci.Fields) {
 		code = 0
 	}
 
-	p.Code = pci.Code(code)
+	// Only reading may assign, because other goroutines use an outcome while it is written.
+	if fields.Has("code") {
+		p.Code = pci.Code(code)
+	}
+
 	pci.Nullable(fields, "fate", &p.Fate, scoreDecisionFields)
 	fields.Text("head", &p.Head, hashTextBytes)
 	pci.Optional(fields, "market", &p.Market, (*Trade).fields)
@@ -99,7 +103,9 @@ func allocationFields(a *budget.Allocation, m *pci.Fields) {
 	m.Int("iterations", &a.Iterations)
 	window := int64(a.NTUWindow)
 	m.Int("ntu_window", &window)
-	a.NTUWindow = int(window)
+	if m.Has("ntu_window") { // m reads
+		a.NTUWindow = int(window)
+	}
 	m.Token("task", &a.Task)
 	m.Token("tier", &a.Tier)
 	m.Int("time_ms", &a.TimeMillis)

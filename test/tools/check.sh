@@ -41,7 +41,7 @@ old-python) ## Test the Python SDK with Python 3.10, the oldest that it supports
 race) ## Test the concurrent packages with the race detector (needs a C compiler); FLAGS=./p2p for others
 	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,member,read,federation/attest/drive} ./gossip/... \
 		./node ./node/{anchor,api,enroll} ./sdk/go/client ./service ./service/{govern,outbox,store,hook/relay,attach,lines,mcp,gateway,pool} ./storage/memory \
-		./fsm/store/... ./test/faults
+		./fsm/outcome ./fsm/store/... ./test/faults
 	# GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
 	# The detector still finds races, because it checks the happens-before order.
 	CGO_ENABLED=1 GOMAXPROCS=1 "$GO" test -vet off -p "$(getconf _NPROCESSORS_ONLN)" -race -timeout "$timeout" "$@"
