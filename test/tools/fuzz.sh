@@ -23,8 +23,9 @@ log=$work/log
 found=$("$GO" env GOCACHE)/fuzz # where go test -fuzz keeps what it found too
 
 # run_target PACKAGE DIRECTORY NAME runs one target of the package's test program.
+# The engine minimizes every input that covers new code. With seconds for each, a short run would do little else.
 run_target() {
-	(cd "$2" && "$work/test" -test.run '^$' -test.fuzz "^$3\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 5s \
+	(cd "$2" && "$work/test" -test.run '^$' -test.fuzz "^$3\$" -test.fuzztime "$fuzztime" -test.fuzzminimizetime 20x \
 		-test.fuzzcachedir "$found/$1") 2>&1 | tee "$log"
 }
 
