@@ -50,6 +50,7 @@ type parsedAction struct {
 	revoke   string // agent_id
 	teams    teamChange
 	rules    *RegionRules
+	confirm  confirmation
 	grant    approvalGrant
 	voter    voterChange
 	adopt    adoption
@@ -156,6 +157,8 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 		return handler{(*parsedAction).readAccess, (*Machine).registerForLaptop}
 	case action.RegionVoter:
 		return handler{(*parsedAction).readVoter, (*Machine).applyVoter}
+	case action.RegionConfirm:
+		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:
 		return handler{(*parsedAction).readRecover, (*Machine).recoverRegion}
 	case action.FederationAdopt:

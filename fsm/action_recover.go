@@ -161,40 +161,24 @@ func (v *View) Recoveries() (times int64, err error) {
 func (v *View) NeedsKeys() (bool, error) { return needsKeys(v.enc, v.snap, v.region) }
 
 // Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
-// new one.
+// new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.
 func (v *View) Continues(next *federation.Document) (bool, error) {
 	now, err := v.Document()
 	if err != nil {
 		return false, err
 	}
-	return continues(v.region, now, next, v.Ledger())
-}
-
-// continues reports whether a region continues its ledger under the next document. It does if its generation stays the
-// same, or if the new generation keeps entries of this ledger.
-func continues(region string, now, next *federation.Document, log ledger.View) (bool, error) {
-	was, _ := now.Region(region)
-	r, ok := next.Region(region)
-	if !ok || r.Generation == was.Generation {
-		return ok, nil
+	if now.SameLedger(next, v.region) {
+		return true, nil
 	}
-	return Keeps(r.Keeps, log)
-}
 
-// Keeps reports whether a ledger begins with the entries that a region keeps.
-func Keeps(k federation.Kept, log ledger.View) (bool, error) {
-	size, err := log.Size()
-	if err != nil || k.Entries == 0 || k.Entries > size {
-		return false, err
+	readmitted := next.Readmitted()
+	if readmitted == nil || readmitted.Name != v.region {
+		return false, nil
 	}
-	root, err := log.Root(k.Entries)
-	return root == k.Root, err
-}
 
-// appended reads the store together with what the call under way has written.
-type appended struct {
-	store.Reader
-	txn *store.Txn
+	err = v.Contains(KeptHead(readmitted.Keeps))
+	if errors.Is(err, ErrOtherRoot) || errors.Is(err, ledger.ErrOutOfRange) {
+		return false, nil
+	}
+	return err == nil, err
 }
-
-func (a appended) Get(key []byte) ([]byte, error) { return a.txn.Get(key) }

@@ -192,9 +192,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	}
 	needsKeys(true)
 	vote(fsm.RefusedKeys)
-	size := r.size()
-	r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: [32]byte{1}}, nil))
-	if r.size() != size {
+	if r.prepares(r.fed.Next(fsmtest.Stricter), 1, nil) {
 		t.Error("the region voted for a document")
 	}
 
@@ -216,8 +214,12 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	if r.decided(anew(func(*federation.Region) {})) {
 		t.Error("the region adopted a document with which it begins a new ledger")
 	}
-	if r.decided(anew(func(own *federation.Region) { own.Keeps = federation.Kept{Entries: 2, Root: [32]byte{1}} })) {
-		t.Error("the region adopted a document that keeps entries of another ledger")
+	if r.decided(anew(func(own *federation.Region) { own.Keeps = federation.Kept{Entries: r.size() + 1} })) {
+		t.Error("the region adopted a document that keeps more entries than it has")
+	}
+	another := anew(func(own *federation.Region) { own.Keeps = federation.Kept{Entries: 2, Root: [32]byte{1}} })
+	if continues, err := r.view().Continues(another.Document); continues || err != nil {
+		t.Errorf("the leader would adopt a document that keeps entries of another ledger: %v, %v", continues, err)
 	}
 	root, err := r.view().Ledger().Root(2)
 	if err != nil {
@@ -238,46 +240,4 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	r.attest(fsm.EncodeTakeLocks(3, nil), "")
 	vote("")
 	r.checked()
-}
-
-// TestReturningRegionCannotRewriteItsLedger: this region voted for 10 and for 20 entries of region b. When b returns
-// with new keys and keeps at least as many entries, this region votes only for a ledger that has them, also if b
-// returns twice before it gets a vote.
-func TestReturningRegionCannotRewriteItsLedger(t *testing.T) {
-	for _, c := range []struct {
-		keeps []int64 // each time that it returns
-		bound int64   // entries that it must still have; 0: none
-	}{{[]int64{30}, 20}, {[]int64{15}, 10}, {[]int64{5}, 0}, {[]int64{30, 31}, 20}, {[]int64{30, 19}, 0}} {
-		r := newRig(t, fsmtest.New(4, 3))
-		ours, fork := newOrigin(t, r.fed, 40, 40, ""), newOrigin(t, r.fed, 40, 5, "'")
-		r.attest(fsm.EncodeVote("b", 1, ours.at(10), nil), "")
-		r.attest(fsm.EncodeVote("b", 1, ours.at(20), ours.proof(10, 20)), "")
-		for _, keeps := range c.keeps {
-			key := fsmtest.Key(fmt.Sprint("b returns with ", keeps))
-			cosign := fsmtest.Key(fmt.Sprint("b votes with ", keeps))
-			next := r.fed.Next(func(d *federation.Document) {
-				b := &d.Regions[1]
-				b.Generation, b.LogKey, b.CosignKey, b.Keeps = d.Version, key.Public(), cosign.Public(), federation.Kept{Entries: keeps}
-			})
-			if !r.decided(next) {
-				t.Fatal("the document was not adopted")
-			}
-
-			next.LogKeys["b"], next.Cosign["b"] = key, cosign
-			r.checked()
-			ours.fed, fork.fed = next, next
-			r.attest(fsm.EncodeTakeLocks(next.Document.Version, nil), "")
-		}
-
-		version := r.fed.Document.Version
-		if c.bound == 0 {
-			r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), "")
-			continue
-		}
-
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), fsm.RefusedTaken)
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil, fork.proof(c.bound, 35)), fsm.RefusedTaken)
-		r.attest(fsm.EncodeVote("b", version, ours.at(35), nil, ours.proof(c.bound, 35)), "")
-		r.checked()
-	}
 }

@@ -114,6 +114,11 @@ func validData() []actionData {
 			nil,
 		},
 		{
+			"region.confirm",
+			members{"region": "a", "document": hash, "origin": "b", "replaces": "", "checkpoint": "7:" + hash},
+			cosigners,
+		},
+		{
 			"region.rules",
 			members{
 				"region":   "a",

@@ -268,6 +268,9 @@ func (c *chooser) operates(action string) map[string]any {
 		return inMarket("agent_id", c.agent(), "teams", []any{"a"})
 	case "region.rules":
 		return c.r.layerData("- {name: few, ask: {does: run}, above: {limit: 1, per: hour}}")
+	case "region.confirm":
+		return inMarket("document", fmt.Sprintf("%x", c.r.m.InForce().Digest()), "origin", "b", "replaces", "",
+			"checkpoint", fmt.Sprint(c.count(), ":", key))
 	case "region.voter":
 		return inMarket("op", rapid.SampledFrom([]string{"add", "remove", "transfer"}).Draw(c.rt, "op"), "node", key, "name", c.text(80))
 	case "text.erase":

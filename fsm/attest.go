@@ -10,7 +10,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -18,9 +17,6 @@ const (
 	// UncertifiedSealsMax is the number of seals that may wait for their certificates. Further seals are withheld until
 	// one is certified. Proofs do not wait.
 	UncertifiedSealsMax = 4
-	// LockNotesMax is the number of checkpoints of an origin that are kept after this region voted for them, newest
-	// ones. The region can cosign each of them again.
-	LockNotesMax = 8
 
 	recordVersion = 1 // of the records of attestation
 )
@@ -34,6 +30,7 @@ const (
 	StatedCertificate Statement = "certificate"
 	StatedEvidence    Statement = "evidence"
 	StatedLocks       Statement = "locks"
+	StatedAdvance     Statement = "advance"
 )
 
 // RefusalReason says why a command of attestation changed nothing, or is "".
@@ -46,15 +43,15 @@ const (
 	RefusedOrigin          RefusalReason = "origin"      // the origin is this region, or is not in the document
 	RefusedEvidence        RefusalReason = "evidence"    // the origin signed contradicting checkpoints
 	RefusedNote            RefusalReason = "note"        // the note is not a checkpoint that the origin signed
-	RefusedSmaller         RefusalReason = "smaller"     // the region is bound to a checkpoint with more entries
-	RefusedOther           RefusalReason = "other"       // the region is bound to another checkpoint of the same size
+	RefusedSmaller         RefusalReason = "smaller"     // the lock has more entries
+	RefusedOther           RefusalReason = "other"       // the lock or the last vote differs at the same size
 	RefusedConsistency     RefusalReason = "consistency" // the proof does not show that the checkpoint extends the lock
 	RefusedTime            RefusalReason = "time"        // log time goes back
 	RefusedSeal            RefusalReason = "seal"        // the region has no such seal, or it has another text
 	RefusedNoEvidence      RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
 	RefusedLocks           RefusalReason = "locks"       // the region has not taken over the locks on the origin
 	RefusedKeys            RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
-	RefusedTaken           RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
+	RefusedFrozen          RefusalReason = "frozen"      // the region has prepared to readmit the origin
 )
 
 // Attested is the result of a command of attestation.
@@ -70,27 +67,11 @@ type Attested struct {
 // Accepted reports whether the state has what the command states.
 func (a *Attested) Accepted() bool { return a.Refusal == "" }
 
-// Lock has the checkpoints of an origin that this region is bound to. It signs only checkpoints that extend them.
-type Lock struct {
-	Notes [][]byte              // signed checkpoints that this region voted for, oldest first, at most [LockNotesMax]
-	Last  checkpoint.Checkpoint // the newest of Notes; zero if there is none
-	// Taken has signed checkpoints that other regions are bound to, see [EncodeTakeLocks]. The next vote must extend
-	// all of them. This region does not cosign them.
-	Taken [][]byte
-}
-
-type lockRecord struct {
-	_     struct{} `cbor:",toarray"`
-	Notes [][]byte
-}
-
 type attestRecord struct {
 	_    struct{} `cbor:",toarray"`
 	Next int64    // the seals below this number are certified or covered by a later certificate
 }
 
-func lockKey(origin string) []byte       { return append([]byte{keyLock}, origin...) }
-func takenKey(origin string) []byte      { return append([]byte{keyTaken}, origin...) }
 func evidenceKey(origin string) []byte   { return append([]byte{keyEvidence}, origin...) }
 func certificateKey(number int64) []byte { return numbered(keyCertificate, number) }
 
@@ -123,7 +104,7 @@ func saveVersioned(e encoding, t *store.Txn, key []byte, v any) error {
 	return nil
 }
 
-// vote binds the region to a checkpoint of another region, if it extends the checkpoints that the region is bound to.
+// vote records a vote for another region's checkpoint and moves the lock to it. Voters cosign only recorded votes.
 func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedVote
 	res.Origin = cmd.Origin
@@ -146,42 +127,40 @@ func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 	if err != nil {
 		return "", err
 	}
-
-	if len(cmd.Over) > 0 {
-		if refusal := lock.moveTo(m.doc, cmd.Over, next); refusal != "" {
-			return refusal, nil
-		}
+	if lock.FrozenUnder == m.head.Document {
+		return RefusedFrozen, nil
 	}
 
-	refusal, res.Repeated = extends(lock, next, cmd)
-	if refusal != "" || res.Repeated {
+	last, err := lock.lastVote()
+	if err != nil {
+		return "", fmt.Errorf("votes for region %q: %w", cmd.Origin, err)
+	}
+	if *next == *last {
+		res.Repeated = true
+		return "", nil
+	}
+
+	// Equal roots are not enough, because a checkpoint also names a state and a time.
+	if next.Size == last.Size {
+		return RefusedOther, nil
+	}
+	if refusal := lock.extend(HeadOf(next), cmd.Proof); refusal != "" {
 		return refusal, nil
 	}
-	if !lock.empty() && !lock.extendsTaken(next, cmd.Taken) {
-		return RefusedTaken, nil
+	if next.TimeMillis < last.TimeMillis {
+		return RefusedTime, nil
 	}
 
-	// This vote extends all locks that were taken over, so it replaces them.
-	if len(lock.Taken) > 0 {
-		m.txn.Delete(takenKey(cmd.Origin))
-	}
-	lock.Notes = append(lock.Notes, cmd.Note)
-	newest := lock.Notes[max(0, len(lock.Notes)-LockNotesMax):]
-	return "", saveVersioned(m.enc, m.txn, lockKey(cmd.Origin), &lockRecord{Notes: newest})
+	lock.Votes = append(lock.Votes, cmd.Note)
+	lock.Votes = lock.Votes[max(0, len(lock.Votes)-LockVotesMax):]
+	return "", m.saveLock(cmd.Origin, lock)
 }
 
 // votedFor returns the region that a vote is for, or why this region cannot vote for it.
 func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, error) {
-	if m.doc == nil {
-		return nil, RefusedNotBootstrapped, nil
-	}
-	if c.Document != m.head.Document {
-		return nil, RefusedDocument, nil
-	}
-
-	origin, ok := m.doc.Region(c.Origin)
-	if !ok || c.Origin == m.cfg.Region {
-		return nil, RefusedOrigin, nil
+	origin, refusal := m.originUnder(c.Document, c.Origin)
+	if refusal != "" {
+		return nil, refusal, nil
 	}
 	if taken, err := locksTakenOn(m.enc, m.txn, m.head.Document, c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
@@ -196,57 +175,6 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	}
 	return origin, "", err
 }
-
-// extends checks that a checkpoint extends the last one that the region voted for, or is the same one.
-func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal RefusalReason, repeated bool) {
-	switch {
-	case len(lock.Notes) == 0 && len(c.Proof) > 0:
-		return RefusedConsistency, false
-	case len(lock.Notes) == 0:
-		return "", false
-	case next.Size < lock.Last.Size:
-		return RefusedSmaller, false
-	case next.Size == lock.Last.Size && *next != lock.Last:
-		return RefusedOther, false
-	case next.Size == lock.Last.Size:
-		return "", true
-	case len(c.Proof) > checkpoint.ProofHashesMax:
-		return RefusedConsistency, false
-	}
-
-	if ledger.CheckConsistency(c.Proof, next.Size, next.Root, lock.Last.Size, lock.Last.Root) != nil {
-		return RefusedConsistency, false
-	}
-	if next.TimeMillis < lock.Last.TimeMillis {
-		return RefusedTime, false
-	}
-	return "", false
-}
-
-// moveTo replaces the locks up to a certified checkpoint by that checkpoint, before a vote for next.
-func (l *Lock) moveTo(doc *federation.Document, certified []byte, next *checkpoint.Checkpoint) RefusalReason {
-	over, err := OpenCheckpoint(doc, certified)
-	switch {
-	case err != nil || over.Origin != next.Origin:
-		return RefusedNote
-	case next.Size <= over.Size:
-		return RefusedSmaller
-	case next.TimeMillis < over.TimeMillis:
-		return RefusedTime
-	}
-
-	if l.Last.Size <= over.Size {
-		*l = Lock{Taken: l.Taken}
-	}
-	l.Taken = slices.DeleteFunc(l.Taken, func(note []byte) bool {
-		c, err := UnverifiedCheckpoint(note)
-		return err == nil && c.Size <= over.Size
-	})
-	l.Taken = append(l.Taken, certified)
-	return ""
-}
-
-func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 
 // certify records the certificate of one of this region's seals, which also covers the seals before it.
 func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, error) {

@@ -22,8 +22,6 @@ type voteCommand struct {
 	Document int64    // version of the federation document under which the region votes
 	Note     []byte   // the origin's signed checkpoint
 	Proof    tlog.TreeProof
-	Taken    []tlog.TreeProof // from each checkpoint in [Lock.Taken]
-	Over     []byte           // a certified checkpoint, or nil; see [EncodeVoteOver]
 }
 
 type certifyCommand struct {
@@ -39,28 +37,9 @@ type evidenceCommand struct {
 }
 
 // EncodeVote returns the command by which this region votes for another region's signed checkpoint, under a version of
-// the federation document. proof shows that the checkpoint extends the last one that the region voted for. taken shows
-// the same for each checkpoint in [Lock.Taken].
-func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof, taken ...tlog.TreeProof) []byte {
-	return EncodeVoteOver(nil, origin, document, note, proof, taken...)
-}
-
-// EncodeVoteOver is [EncodeVote] for a region that cannot extend a lock, because the hashes of that time are pruned.
-// certified is the signed checkpoint of a certificate, which the caller must have verified. It replaces all locks that
-// are not larger: two certificates never contradict each other, so it extends each certificate that they protect.
-//
-// proof and taken are for the larger locks only. After them, taken has the proof from certified.
-func EncodeVoteOver(
-	certified []byte, origin string, document int64, note []byte, proof tlog.TreeProof, taken ...tlog.TreeProof,
-) []byte {
-	return encodeAttest(kindVote, &voteCommand{
-		Origin:   origin,
-		Document: document,
-		Note:     note,
-		Proof:    proof,
-		Taken:    taken,
-		Over:     certified,
-	})
+// the federation document. proof shows that the checkpoint extends the region's [Lock].
+func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
+	return encodeAttest(kindVote, &voteCommand{Origin: origin, Document: document, Note: note, Proof: proof})
 }
 
 // EncodeCertify returns the command that records the certificate of an own seal. The caller must have verified it.
@@ -109,6 +88,8 @@ func (m *Machine) attest(cmd *command) (*Attested, error) {
 		return applyAttest(m, cmd.Payload, m.certify)
 	case kindLocks:
 		return applyAttest(m, cmd.Payload, m.takeLocks)
+	case kindAdvance:
+		return applyAttest(m, cmd.Payload, m.advanceLock)
 	default:
 		return applyAttest(m, cmd.Payload, m.recordEvidence)
 	}

@@ -69,6 +69,21 @@ func (o *origin) sign(c *checkpoint.Checkpoint, key string) []byte {
 	return n
 }
 
+func (o *origin) head(size int64) fsm.TreeHead {
+	o.t.Helper()
+	root, err := o.log.Root(size)
+	if err != nil {
+		o.t.Fatal(err)
+	}
+	return fsm.TreeHead{Size: size, Root: root}
+}
+
+// move moves a lock on region b along this ledger.
+func (o *origin) move(from, to int64) fsm.LockMove {
+	o.t.Helper()
+	return fsm.LockMove{Origin: "b", To: o.head(to), Proof: o.proof(from, to)}
+}
+
 func (o *origin) proof(from, to int64) tlog.TreeProof {
 	o.t.Helper()
 	p, err := o.log.ConsistencyProof(from, to)
@@ -176,8 +191,8 @@ func TestVoteFollowsFromTheLock(t *testing.T) {
 		if c.want == "" {
 			size = 20
 		}
-		if l := r.lock("b"); l.Last.Size != size {
-			t.Errorf("%s: bound to %d entries, want %d", c.name, l.Last.Size, size)
+		if l := r.lock("b"); l.Head.Size != size {
+			t.Errorf("%s: bound to %d entries, want %d", c.name, l.Head.Size, size)
 		}
 	}
 }
@@ -193,8 +208,8 @@ func TestVoteOnNothing(t *testing.T) {
 	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), fsm.RefusedNotBootstrapped)
 	empty.attest(fsm.EncodeCertify(0, o.at(7)), fsm.RefusedNotBootstrapped)
 	empty.attest(fsm.EncodeEvidence("b", nil), fsm.RefusedNotBootstrapped)
-	if _, err := empty.view().Lock("b"); !errors.Is(err, fsm.ErrNotFound) {
-		t.Fatal(err)
+	if l := empty.lock("b"); l.Head.Size != 0 {
+		t.Fatalf("a region without a ledger has the lock %v", l.Head)
 	}
 }
 
@@ -212,8 +227,8 @@ func TestVoteRepeatedChangesNothing(t *testing.T) {
 		}
 	}
 
-	if l := r.lock("b"); len(l.Notes) != 1 {
-		t.Fatalf("%d notes are kept", len(l.Notes))
+	if l := r.lock("b"); len(l.Votes) != 1 {
+		t.Fatalf("%d notes are kept", len(l.Votes))
 	}
 }
 
@@ -222,12 +237,12 @@ func TestLockKeepsTheNewestNotes(t *testing.T) {
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
 	from := int64(0)
-	for size := int64(1); size <= fsm.LockNotesMax+1; size++ {
+	for size := int64(1); size <= fsm.LockVotesMax+1; size++ {
 		r.attest(fsm.EncodeVote("b", 1, o.at(size), o.proof(from, size)), "")
 		from = size
 		l := r.lock("b")
-		if want := min(size, fsm.LockNotesMax); int64(len(l.Notes)) != want || !bytes.Equal(l.Notes[want-1], o.at(size)) || l.Last.Size != size {
-			t.Fatalf("after %d votes %d notes are kept, the last of size %d", size, len(l.Notes), l.Last.Size)
+		if want := min(size, fsm.LockVotesMax); int64(len(l.Votes)) != want || !bytes.Equal(l.Votes[want-1], o.at(size)) || l.Head.Size != size {
+			t.Fatalf("after %d votes %d notes are kept, the last of size %d", size, len(l.Votes), l.Head.Size)
 		}
 	}
 }
@@ -261,7 +276,7 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 		t.Fatal("one piece of evidence is enough")
 	}
 	r.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(11, 20)), fsm.RefusedEvidence)
-	if l := r.lock("b"); l.Last.Size != 11 || len(l.Notes) != 2 {
+	if l := r.lock("b"); l.Head.Size != 11 || len(l.Votes) != 2 {
 		t.Fatalf("the lock did not survive: %+v", l)
 	}
 	v := r.view()

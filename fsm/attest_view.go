@@ -9,35 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/store"
 )
-
-// Lock returns the checkpoints of another region that this region is bound to, or [ErrNotFound].
-func (v *View) Lock(origin string) (*Lock, error) {
-	lock, err := lockOf(v.enc, v.snap, origin)
-	if err == nil && lock.empty() {
-		err = fmt.Errorf("votes for region %q: %w", origin, ErrNotFound)
-	}
-	return lock, err
-}
-
-func lockOf(e encoding, g store.Getter, origin string) (*Lock, error) {
-	var r, taken lockRecord
-	voted, err1 := loadVersioned(e, g, lockKey(origin), &r)
-	_, err2 := loadVersioned(e, g, takenKey(origin), &taken)
-	if err := errors.Join(err1, err2); err != nil || !voted {
-		return &Lock{Taken: taken.Notes}, err
-	}
-	if len(r.Notes) == 0 {
-		return &Lock{}, fmt.Errorf("%w: the record of votes for region %q is empty", ErrStop, origin)
-	}
-
-	last, err := UnverifiedCheckpoint(r.Notes[len(r.Notes)-1])
-	if err != nil {
-		return &Lock{}, fmt.Errorf("votes for region %q: %w", origin, err)
-	}
-	return &Lock{Notes: r.Notes, Last: *last, Taken: taken.Notes}, nil
-}
 
 // Certified returns the number of seals that are certified or covered by a later seal's certificate. The last of them
 // has its own certificate.
@@ -194,62 +166,4 @@ func (m *Machine) recordedRegion(name string) (*federation.Region, error) {
 	}
 	return nil, fmt.Errorf("%w: there is a record about region %q, but the document in force has no such region",
 		ErrDiverged, name)
-}
-
-// checkLock checks this region's votes for another region, and the locks on it that were taken over.
-func (m *Machine) checkLock(v *View, name string) error {
-	if _, err := m.recordedRegion(name); err != nil {
-		return err
-	}
-
-	lock, err := v.Lock(name)
-	if err != nil {
-		return err
-	}
-	if name == m.cfg.Region || len(lock.Notes) > LockNotesMax {
-		return fmt.Errorf(
-			"%w: there are %d votes for region %q: there may be at most %d, and none for this region itself",
-			ErrDiverged, len(lock.Notes), name, LockNotesMax)
-	}
-
-	for _, signed := range lock.Taken {
-		c, err := UnverifiedCheckpoint(signed)
-		// Only the present generation can be verified, because the document no longer has the keys of earlier ones.
-		if err == nil && c.Origin == m.doc.Origin(name) {
-			_, err = OpenCheckpoint(m.doc, signed)
-		}
-		if err != nil || c.Region() != name || len(lock.Taken) > LocksTakenMax {
-			return errors.Join(
-				fmt.Errorf("%w: one of %d checkpoints taken over for region %q is not valid",
-					ErrDiverged, len(lock.Taken), name),
-				err,
-			)
-		}
-	}
-
-	return m.checkVotes(name, lock)
-}
-
-// checkVotes checks that a region signed each checkpoint that this one voted for, and that they only move forward.
-func (m *Machine) checkVotes(name string, lock *Lock) error {
-	size := int64(0)
-	millis := int64(0)
-	for _, signed := range lock.Notes {
-		c, err := OpenCheckpoint(m.doc, signed)
-		if err == nil && c.Region() != name {
-			err = fmt.Errorf("%w: one is for region %q", ErrDiverged, c.Region())
-		}
-		if err != nil {
-			return fmt.Errorf("votes for region %q: %w", name, err)
-		}
-		if c.Size <= size || c.TimeMillis < millis {
-			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has "+
-				"%d entries and log time %d", ErrDiverged, name, c.Size, c.TimeMillis, size, millis)
-		}
-
-		size = c.Size
-		millis = c.TimeMillis
-	}
-
-	return nil
 }

@@ -29,6 +29,7 @@ const (
 	kindRaise    = 8
 	kindDocument = 9
 	kindLocks    = 10
+	kindAdvance  = 11
 )
 
 // Command is a Raft entry.

@@ -41,7 +41,7 @@ func TestAttestationStandsInSnapshots(t *testing.T) {
 	c := &rig{t: t, fed: fed, st: copied, index: r.index, now: start}
 	c.open()
 	o := newOrigin(t, fed, 40, 40, "")
-	if l := c.lock("b"); l.Last.Size != 10 || !bytes.Equal(l.Notes[0], o.at(10)) {
+	if l := c.lock("b"); l.Head.Size != 10 || !bytes.Equal(l.Votes[0], o.at(10)) {
 		t.Fatalf("the lock that came with the snapshot is %+v", l)
 	}
 

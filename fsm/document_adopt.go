@@ -178,7 +178,7 @@ func (m *Machine) putInForce(logTime int64) error {
 	if next == nil {
 		return nil
 	}
-	if err := errors.Join(m.forgetLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
+	if err := errors.Join(m.noteSealed(), m.adoptLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
 		return err
 	}
 
@@ -395,12 +395,7 @@ func (m *Machine) reexecuteNaming(e *Entry) error {
 	if !ok {
 		return fmt.Errorf("%w: this node does not have document %x, which the entry names", ErrDocument, digest)
 	}
-
-	m.replaying = true
-	defer func() {
-		m.attached = nil
-		m.replaying = false
-	}()
+	defer func() { m.attached = nil }()
 
 	_, err := m.proof(e.Envelope, &Result{})
 	return err

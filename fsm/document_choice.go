@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
@@ -40,8 +42,7 @@ type DocumentStep struct {
 	Version int64 // of the document that is chosen: the one after that in force
 	Round   int64 // from 1
 	Digest  [32]byte
-	// Seen is set if a region prepares this document although it is bound to another one. It is the round in which a
-	// quorum prepared this document since.
+	// Seen is an earlier round in which a quorum prepared this document, or 0. Only a prepare has it.
 	Seen int64
 	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is
 	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
@@ -204,17 +205,20 @@ func (m *Machine) choice() (*Choice, error) {
 type documentCommand struct {
 	_        struct{} `cbor:",toarray"`
 	Step     DocumentStep
-	Document []byte // canonical form, for [StepAdopt]
+	Document []byte
+	Proof    tlog.TreeProof
 }
 
 // EncodeDocumentStep returns the command by which a region takes a step toward the next federation document. The
-// command has no effect if the step does not follow from those before. document is the canonical form of the document
-// for [StepAdopt], else nil.
-func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte) []byte {
+// command has no effect if the step does not follow from those before.
+//
+// document is the canonical form of the document, for [StepAdopt] and for a [StepPrepare] without Seen. If such a
+// prepare readmits another region, proof is the consistency proof between the kept entries and the lock on that region.
+func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte, proof ...ledger.Hash) []byte {
 	return mustEncode(command{
 		Kind:        kindDocument,
 		StampMillis: stampMillis,
-		Payload:     mustMarshal(documentCommand{Step: *s, Document: document}),
+		Payload:     mustMarshal(documentCommand{Step: *s, Document: document, Proof: proof}),
 	})
 }
 
@@ -229,6 +233,10 @@ func (m *Machine) stepDocument(payload []byte) error {
 	case StepAdopt:
 		m.attached = c.Document
 		defer func() { m.attached = nil }()
+	case StepPrepare:
+		if allowed, err := m.mayPrepare(&c); err != nil || !allowed {
+			return err
+		}
 	case StepCommit:
 		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot
 		// check this, because locks are not in the ledger.
@@ -238,6 +246,35 @@ func (m *Machine) stepDocument(payload []byte) error {
 	}
 
 	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
+}
+
+// mayPrepare checks the document of a prepare against the region's locks. A replay cannot do that, because locks are not
+// in the ledger.
+func (m *Machine) mayPrepare(c *documentCommand) (bool, error) {
+	if m.doc == nil {
+		return false, nil
+	}
+
+	// The first quorum for a document has checked it. A region whose lock is on a fork must be able to join a later
+	// round, or the regions that committed to the document would block all further changes.
+	step := &c.Step
+	if step.Seen > 0 {
+		return step.Seen < step.Round && m.quorumPrepared(step, step.Seen), nil
+	}
+
+	if federation.DigestOf(c.Document) != step.Digest {
+		return false, nil
+	}
+	next, err := federation.Parse(c.Document)
+	if err != nil || m.doc.CheckSuccessor(next) != nil {
+		return false, nil //nolint:nilerr // every replica rejects it
+	}
+
+	origin := next.Readmitted()
+	if origin == nil || origin.Name == m.cfg.Region {
+		return true, nil
+	}
+	return m.freezeForReadmission(origin, c.Proof)
 }
 
 // takeDocumentStep appends the entry of a step, if it follows from the steps before.
@@ -276,8 +313,8 @@ func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err 
 		return false, err
 	}
 
-	if stays, err := m.continuesUnder(next); err != nil || !stays {
-		return false, err
+	if !m.continuesUnder(next) {
+		return false, nil
 	}
 	if err := m.checkLineage(next); err != nil {
 		return false, err
@@ -291,14 +328,17 @@ func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err 
 	return true, m.putInForce(logTime)
 }
 
-// continuesUnder is [View.Continues] for execution.
-func (m *Machine) continuesUnder(next *federation.Document) (bool, error) {
-	// Not every replica can compute a root before the horizon. The leader has checked it before it proposed the step.
-	region, listed := next.Region(m.cfg.Region)
-	if listed && region.Keeps.Entries > 0 && region.Keeps.Entries < m.head.History.Horizon {
-		return true, nil
+// continuesUnder reports whether the next document lets the region continue its ledger.
+//
+// It does not compare the root of the kept entries, because not every replica has their hashes. An honest leader does,
+// with [View.Continues]. A dishonest one gains nothing, because the kept entries become the other regions' lock.
+func (m *Machine) continuesUnder(next *federation.Document) bool {
+	if m.doc.SameLedger(next, m.cfg.Region) {
+		return true
 	}
-	return continues(m.cfg.Region, m.doc, next, ledger.View{Reader: appended{m.st, m.txn}})
+
+	readmitted := next.Readmitted()
+	return readmitted != nil && readmitted.Name == m.cfg.Region && readmitted.Keeps.Entries <= m.log.Size()
 }
 
 // report records the region's lock report, once under each document. The step must have the report's digest and the
@@ -314,7 +354,7 @@ func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 
 	text := m.attached // if the entry is re-executed, the report came with it
 	if text == nil {
-		text, err = reportOfLocks(m.enc, m.txn, m.doc)
+		text, err = reportOfLocks(m.enc, m.txn, m.doc, m.cfg.Region)
 	}
 	if err != nil {
 		return false, err
@@ -427,6 +467,32 @@ func (v *View) Choice() (*Choice, error) {
 	c := &Choice{}
 	_, err := load(v.enc, v.snap, stateKeyOf(stateChoice, ""), c)
 	return c, err
+}
+
+// ApprovesReadmission reports whether the region's operators approve a next document that readmits an origin.
+func (v *View) ApprovesReadmission(origin string) (bool, error) {
+	doc, err1 := v.Document()
+	choice, err2 := v.Choice()
+	if err := errors.Join(err1, err2); err != nil {
+		return false, err
+	}
+
+	own, _ := doc.Region(v.region)
+	for _, digest := range choice.Approved(own) {
+		text, err := v.DocumentText(digest)
+		if err != nil {
+			return false, err
+		}
+		next, err := federation.Parse(text)
+		if err != nil {
+			return false, err
+		}
+
+		if readmitted := next.Readmitted(); readmitted != nil && readmitted.Name == origin {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // Adoption says how a federation document came in force.

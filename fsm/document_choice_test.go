@@ -237,7 +237,12 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 	} {
 		size := r.size()
-		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, other.Document.Canonical()))
+		attached := other.Document
+		if c.step.Digest == digest {
+			attached = next.Document
+		}
+
+		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, attached.Canonical()))
 		if taken := r.size() > size; taken != c.taken {
 			t.Fatalf("%s: taken: %v, want %v", c.what, taken, c.taken)
 		}

@@ -109,7 +109,7 @@ type currentCall struct {
 	clock     int64                // of the leader, according to the command or entry, in Unix milliseconds
 	certified int64                // number of seals that its certificate covers; 0 if there is none
 	attached  []byte               // canonical form of the document that it needs
-	replaying bool                 // the proof that names the attached document comes from an entry
+	replaying bool                 // it is an entry, and not a command of the region's Raft
 	adopting  *federation.Document // the document that the current proof adopts
 }
 
@@ -406,7 +406,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 		return m.stepDocument(cmd.Payload)
 	case kindSeal:
 		return m.seal(res)
-	case kindVote, kindCertify, kindEvidence, kindLocks:
+	case kindVote, kindCertify, kindEvidence, kindLocks, kindAdvance:
 		res.Attested, err = m.attest(&cmd)
 		return err
 	default:

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"testing"
 
-	"golang.org/x/mod/sumdb/tlog"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -209,31 +207,5 @@ func TestCheckRefusesAStoreThatIsPrunedTooFar(t *testing.T) {
 	mustSucceed(t, r.View().Ledger().Prune(txn, 0, ledger.TileWidth), r.Store.Commit(txn.Writes()))
 	if err := fsm.Check(t.Context(), r.Store, cfg, quiet); !errors.Is(err, fsm.ErrDiverged) {
 		t.Errorf("checking a store that lacks entries after the horizon: %v, want ErrDiverged", err)
-	}
-}
-
-func TestCertificateReplacesOnlySmallerLocks(t *testing.T) {
-	fed := fsmtest.New(4, 1)
-	o := newOrigin(t, fed, 40, 40, "")
-	fork := newOrigin(t, fed, 40, 5, "'")
-	over := func(certified, next []byte, proof tlog.TreeProof) []byte {
-		return fsm.EncodeVoteOver(certified, "b", 1, next, nil, proof)
-	}
-
-	r := newRig(t, fed)
-	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
-	r.attest(over(o.at(4), fork.at(30), fork.proof(4, 30)), fsm.RefusedConsistency)
-	r.attest(over(o.at(20), fork.at(30), fork.proof(20, 30)), fsm.RefusedTaken)
-	r.attest(over(fork.at(20), fork.at(20), nil), fsm.RefusedSmaller)
-	r.attest(over(fork.atBy("c", 20), fork.at(30), fork.proof(20, 30)), fsm.RefusedNote)
-	if got := r.lock("b").Last.Size; got != 10 {
-		t.Fatalf("refused votes have moved the lock from 10 to %d", got)
-	}
-
-	vote := over(o.at(20), o.at(30), o.proof(20, 30))
-	r.attest(vote, "")
-	again := r.attest(vote, "")
-	if lock := r.lock("b"); !again.Repeated || lock.Last.Size != 30 || len(lock.Notes)+len(lock.Taken) != 1 {
-		t.Errorf("after the same vote twice: %+v, and the lock is %+v; want a repetition, and only 30", again, lock)
 	}
 }

@@ -1,33 +1,55 @@
 package fsm
 
 import (
-	"slices"
-	"strings"
+	"encoding/json"
+	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts
-// is refused.
+// is rejected.
 func TestLimitsOfAReport(t *testing.T) {
-	notes := slices.Repeat([]string{strings.Repeat("n", checkpoint.NoteBytesMax)}, federation.RegionsMax*LocksReportedMax)
-	names := slices.Repeat([]string{strings.Repeat("r", 64)}, federation.RegionsMax)
+	longest := TreeHead{Size: ledger.SizeMax}.String()
 	for _, c := range []struct {
 		name           string
-		notes, pending []string
+		locks, pending int
+		head           string
 		ok             bool
 	}{
-		{"at all limits", notes, names, true},
-		{"one checkpoint more", make([]string, len(notes)+1), nil, false},
-		{"one origin more", nil, make([]string, len(names)+1), false},
+		{"at all limits", federation.RegionsMax, federation.RegionsMax, longest, true},
+		{"one lock more", federation.RegionsMax + 1, 0, longest, false},
+		{"one origin more", 0, federation.RegionsMax + 1, longest, false},
+		{"a negative size", 1, 0, "-" + longest, false},
 	} {
-		text := append(appendStrings([]byte(`{"checkpoints":`), c.notes), `,"complete":true,"pending":`...)
-		text = append(appendStrings(text, c.pending), '}')
-		_, err := parseReport(2, text)
+		locks := map[string]string{}
+		for i := range c.locks {
+			locks[fmt.Sprintf("%063d", i)] = c.head
+		}
+		text, err := json.Marshal(map[string]any{"locks": locks, "pending": make([]string, c.pending)})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, err = parseReport(2, text)
 		if (err == nil) != c.ok || len(text) > federation.DocumentBytesMax {
 			t.Errorf("%s: a report of %d bytes: %v, want accepted: %v", c.name, len(text), err, c.ok)
 		}
 	}
+}
+
+// FuzzParseTreeHead: a tree head has one spelling.
+func FuzzParseTreeHead(f *testing.F) {
+	valid := TreeHead{Size: 7, Root: [32]byte{0xab}}.String()
+	for _, seed := range []string{"", valid, "0" + valid, "+" + valid, "0" + valid[1:], valid + "0", "7", ":"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		head, err := ParseTreeHead(text)
+		if err == nil && (head.String() != text || head.Size < 0 || len(text) > treeHeadBytesMax) {
+			t.Errorf("%q is read as %+v, which is written as %q", text, head, head)
+		}
+	})
 }

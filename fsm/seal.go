@@ -246,6 +246,9 @@ func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
 			ErrDiverged, index, entry.TimeMillis, m.clock, t)
 	}
 
+	m.replaying = true
+	defer func() { m.replaying = false }()
+
 	switch {
 	case entry.Kind == EntryGenesis:
 		err = m.reexecuteGenesis(entry)

@@ -32,8 +32,8 @@ const (
 	keyFirstSeal   = 'Y' // number of the first seal that this replica has, unless it is 0
 	keyAttest      = 'A' // number of certified seals
 	keyCertificate = 'C' // ‖ number of a seal: its certificate
-	keyLock        = 'V' // ‖ region: the checkpoints that this region voted for
-	keyTaken       = 'O' // see takenKey, pendingKey and locksTakenUnder
+	keyLock        = 'V' // ‖ region: this region's [Lock] on it
+	keyTaken       = 'O' // see pendingKey, sealedKey and locksTakenUnder
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
 )
 

@@ -82,7 +82,8 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 
 	for _, n := range nodes[3:] {
 		awaitRegion(t, n, "a has voted for b's ledger", func(r client.RegionStatus) bool {
-			return r.Size > 0 && n.Read(func(v *fsm.View) error { _, err := v.Lock("b"); return err }) == nil
+			lock, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("b") })
+			return r.Size > 0 && err == nil && lock.Head.Size > 0
 		})
 	}
 

@@ -173,12 +173,12 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if _, _, err := signer.Open(1); !errors.Is(err, attest.ErrUnsigned) {
 		t.Errorf("after: %v, want %v", err, attest.ErrUnsigned)
 	}
-	if err := n.chooser.Ledgers.CheckKept("a", kept); err != nil {
+	if _, err := n.chooser.Ledgers.ProveKept("a", kept); err != nil {
 		t.Errorf("the region does not keep its own entries: %v", err)
 	}
 
 	kept.Root[0]++
-	if err := n.chooser.Ledgers.CheckKept("a", kept); err == nil {
+	if _, err := n.chooser.Ledgers.ProveKept("a", kept); err == nil {
 		t.Error("the region keeps entries that it never had")
 	}
 }

@@ -50,7 +50,9 @@ func (p *pruning) auditAlarms() {
 	w := p.auditor.world
 	for alarm, first := range raised {
 		// A refusal is reported by both sides. Only the one that refuses is known to be honest.
-		if alarm.kind != attest.AlarmRefused && !w.isByzantine(alarm.by) && !w.isByzantine(alarm.about) {
+		// An unproven ledger accuses nobody: the region that raises the alarm may have been offline.
+		accuses := alarm.kind != attest.AlarmRefused && alarm.kind != attest.AlarmUnproven
+		if accuses && !w.isByzantine(alarm.by) && !w.isByzantine(alarm.about) {
 			p.violated("%s raised the alarm %q about the honest region %s: %s",
 				alarm.by, alarm.kind, alarm.about, first.detail)
 		}

@@ -2,13 +2,17 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // pruningRegions configures regions of one voter and one member, which keep entries for two days.
@@ -98,12 +102,57 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 					return err
 				}))
 
+				// After 30 days, nobody has the hashes of d's lock on a.
+				if days == 30 {
+					w.confirmAfterAlarm(t, "d", "a", "b")
+				}
+
 				w.attestedAt(t, 2*time.Minute, "a", last)
 				w.attested(t, time.Minute, "d", w.submit(t, "d", 1))
 				w.wantAllPrunedWithoutAlarm(t)
 			})
 		})
 	}
+}
+
+// confirmAfterAlarm follows the runbook "A region needs a confirmation". The operators of a region wait for the alarm
+// about an origin, and confirm the certificate that a third region reports.
+func (w *World) confirmAfterAlarm(t *testing.T, region, origin, informant string) {
+	t.Helper()
+	statusIn := func(region string) wire.RegionStatus {
+		status, err := w.Leader(region).Running().Status()
+		noError(t, err)
+		i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == origin })
+		return status.Regions[i]
+	}
+
+	alarm := accusation{attest.AlarmUnproven, region, origin}
+	w.within(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
+		w.Auditor.mu.Lock()
+		defer w.Auditor.mu.Unlock()
+		_, raised := w.Auditor.raised[alarm]
+		return raised
+	})
+
+	stuck := statusIn(region)
+	w.quiet(t, 3*time.Minute)
+	if now := statusIn(region); now.Lock != stuck.Lock || now.Size != stuck.Size {
+		t.Fatalf("without a confirmation, the status went from %+v to %+v", stuck, now)
+	}
+
+	var proof []byte
+	w.byOperator(region, func(operator *fsmtest.Sender) {
+		proof = operator.Sign(action.RegionConfirm, map[string]any{
+			"region": region, "document": fmt.Sprintf("%x", w.Fed.Document.Digest()), "origin": origin,
+			"replaces": stuck.Lock, "checkpoint": statusIn(informant).Certificate,
+		}, "").Canonical()
+	})
+	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
+
+	w.Auditor.mu.Lock()
+	defer w.Auditor.mu.Unlock()
+	delete(w.Auditor.raised, alarm)
+	delete(w.Auditor.raised, accusation{attest.AlarmRefused, origin, region})
 }
 
 // In each case, no certificate is possible without the new region, so it must start from an earlier snapshot.

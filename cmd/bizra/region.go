@@ -37,6 +37,7 @@ complete.`,
 		newVoterTransferCommand(),
 		newRegionRecoverCommand(),
 		newRegionReadmitCommand(),
+		newRegionLockCommand(),
 	)
 }
 

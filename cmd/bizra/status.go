@@ -305,6 +305,7 @@ func votesText(r *client.RegionStatus) string {
 	add(r.Waiting > 0, "%d of its checkpoints wait for our vote", r.Waiting)
 	add(r.Pending,
 		"pending: it gets no votes until we have taken over the locks on it from before the document changed")
+	add(r.Frozen, "frozen: we have voted to readmit it, so it gets no votes until the next federation document")
 	add(r.Refuses != "", "it refuses our ledger: %s", r.Refuses)
 	add(r.Refusal != "", "we refuse its ledger: %s", r.Refusal)
 	add(r.Diverged != "", "its ledger cannot be re-executed: %s", r.Diverged)

@@ -16,7 +16,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
@@ -78,8 +77,10 @@ type Config struct {
 	signed   *expectation                                         // of a mirror that follows its region
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor time.Duration                                        // changed by tests
-	// bound returns the checkpoints that a snapshot must extend to replace the replica. Size and Root count.
-	bound func(*fsm.View) ([]checkpoint.Checkpoint, error)
+	// lock returns the lock of this node's region on the ledger. It is nil unless the replica is a mirror.
+	lock func() (fsm.TreeHead, error)
+	// bound returns the part of the replica that a snapshot must not contradict.
+	bound func(*fsm.View) (fsm.TreeHead, error)
 	// afterFrame may change the replica between two frames. It may be nil.
 	afterFrame func(sealedSize int64) error
 	// once makes Run return nil when a peer has no more entries, and blame nobody.
@@ -250,7 +251,7 @@ func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error 
 	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.sync(ctx)
 	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
-	if errors.Is(err, ErrSynced) || rewritten {
+	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten {
 		return err
 	}
 	return nil

@@ -33,6 +33,7 @@ const (
 	RefusedOutcome   = "outcome"   // re-execution has another result
 	RefusedGenesis   = "genesis"   // the region was bootstrapped with another document
 	RefusedForm      = "form"      // this program can't parse the entry
+	RefusedUnproven  = "unproven"  // the region has pruned, and offers no hashes that reach back to this region's lock
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
 	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
 )

@@ -23,8 +23,7 @@ var (
 	ErrNoMirror = errors.New("the mirror of that region's ledger is not open")
 
 	errPaused = errors.New("the mirror is paused")
-	errKept   = errors.New("the region has rewritten its ledger; this mirror is kept, " +
-		"because this region voted for its entries")
+	errKept   = errors.New("this mirror is kept, because this region voted for its entries")
 )
 
 // Mirror is a replica of another region's ledger and state, computed by executing all entries again. Its methods are
@@ -224,7 +223,12 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	}
 	if errors.Is(err, ErrContradicted) {
 		// The snapshot's certificate speaks for the whole region.
-		err = c.keepAndBlame(&forked{agreeing: 1, peers: 1, at: replica.Size(), err: err})
+		err = c.blameFork(&forked{agreeing: 1, peers: 1, at: replica.Size(), err: err})
+	}
+	if errors.Is(err, errLockUnproven) {
+		err = c.keepAndBlame(&Refused{
+			Origin: c.region, Index: replica.Size(), Code: RefusedUnproven, Detail: cut(err.Error()), Agreeing: 1, Peers: 1,
+		}, err)
 	}
 	if errors.Is(err, ErrSynced) {
 		return true, c.swap()
@@ -250,6 +254,7 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		Replica:     replicaInTurn{replica, c.region, c.set.turns},
 		Foreign:     true,
 		Sync:        c.sync,
+		lock:        c.lock,
 		bound:       c.bound,
 		afterFrame:  c.certifier(replica),
 		Peers:       c.peers,
@@ -323,23 +328,26 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return c.keepAndBlame(fork)
+	return c.blameFork(fork)
 }
 
-// keepAndBlame reports that the region has dropped entries that were voted for, and returns [errKept].
-func (c *Mirror) keepAndBlame(fork *forked) error {
-	r := &Refused{
+// blameFork reports that the region has dropped entries that were voted for, and returns [errKept].
+func (c *Mirror) blameFork(fork *forked) error {
+	return c.keepAndBlame(&Refused{
 		Origin:   c.region,
 		Index:    fork.at,
 		Code:     RefusedRewritten,
 		Detail:   cut(fork.Error()),
 		Agreeing: fork.agreeing,
 		Peers:    fork.peers,
-	}
+	}, fork.err)
+}
 
+// keepAndBlame raises an alarm about the region, and returns [errKept] with its cause.
+func (c *Mirror) keepAndBlame(r *Refused, cause error) error {
 	c.note(func(st *MirrorStatus) { st.Blame = r })
 	c.set.cfg.OnRefused(r)
-	return fmt.Errorf("%w: %w", errKept, fork.err)
+	return fmt.Errorf("%w: %w", errKept, cause)
 }
 
 // open opens the replica. If necessary, it discards or checks the replica first.

@@ -1,7 +1,6 @@
 package follow
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -25,109 +24,100 @@ func (c *Mirror) peers() []peer.ID {
 
 	wanted := cfg.Certified(c.region)
 	has := c.Status().Size
-	// If this region has not voted for the other one, the certified size decides.
-	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error {
-		lock, err := own.Lock(c.region)
-		if err == nil {
-			wanted = max(wanted, lock.Last.Size)
-		}
-		return err
-	})
+	// If the lock cannot be read, the certified size decides.
+	if lock, err := c.lock(); err == nil {
+		wanted = max(wanted, lock.Size)
+	}
 	if has >= wanted {
 		return ids
 	}
 	return append(slices.Clip(ids), cfg.LocalVoters()...)
 }
 
-// EntriesToKeep computes the result of [MirrorsConfig.Keep] for the mirror v. It compares the mirror with the newest
-// certified checkpoint, which may be nil. If the mirror is shorter, it uses the last vote of this node's region that
-// the mirror reaches. readOwn reads that region's state.
+// lock returns the lock of this node's region on the mirrored one.
+func (c *Mirror) lock() (fsm.TreeHead, error) {
+	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
+	if err != nil {
+		return fsm.TreeHead{}, err
+	}
+	return lock.Head, nil
+}
+
+// EntriesToKeep computes the result of [MirrorsConfig.Keep] for the mirror v: the largest checkpoint in it that is
+// certified, or that this node's region is bound to. certified is the latest certified checkpoint, and may be nil.
+// readOwn reads the state of this node's region.
+//
+// The lock counts even beyond the certificate, because a readmission needs a proof that reaches it.
 func EntriesToKeep(
 	region string, v *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return 0, err
-	}
-
-	held := func(c *checkpoint.Checkpoint) (int64, error) {
-		root, err := v.Ledger().Root(c.Size)
-		if errors.Is(err, fsm.ErrPruned) {
-			return v.Ledger().First() // only certified entries are pruned
-		}
-		if root != c.Root {
-			return 0, err
-		}
-		return c.Size, err
-	}
-	if certified != nil && certified.Size <= size {
-		return held(certified)
+	var heads []fsm.TreeHead
+	if certified != nil {
+		heads = append(heads, fsm.HeadOf(certified))
 	}
 
 	err = readOwn(func(own *fsm.View) error {
 		lock, err := own.Lock(region)
-		if errors.Is(err, fsm.ErrNotFound) {
-			return nil
-		}
 		if err != nil {
 			return err
 		}
 
-		for _, note := range slices.Backward(lock.Notes) {
-			c, err := fsm.UnverifiedCheckpoint(note)
+		heads = append(heads, lock.Head)
+		for _, note := range lock.Votes {
+			vote, err := fsm.UnverifiedCheckpoint(note)
 			if err != nil {
 				return err
 			}
-			if c.Size <= size {
-				keep, err = held(c)
-				return err
-			}
+			heads = append(heads, fsm.HeadOf(vote))
 		}
-
 		return nil
 	})
+	if err != nil {
+		return 0, err
+	}
 
-	return keep, err
+	for _, head := range heads {
+		err := v.Contains(head)
+		if err == nil {
+			keep = max(keep, head.Size)
+		} else if !fsm.IsUnproven(err) {
+			return 0, err
+		}
+	}
+
+	// Only certified entries are pruned.
+	pruned, err := v.Ledger().First()
+	return max(keep, pruned), err
 }
 
-// bound returns the checkpoints that a snapshot must extend to replace the mirror v: those of this region's lock, and
-// the part of the mirror that must be kept.
-func (c *Mirror) bound(v *fsm.View) (bound []checkpoint.Checkpoint, err error) {
+// bound returns the part of the mirror v that must be kept.
+func (c *Mirror) bound(v *fsm.View) (fsm.TreeHead, error) {
 	keep, err := c.set.cfg.Keep(c.region, v)
-	if err != nil {
-		return nil, err
-	}
-	if keep > 0 {
-		root, err := v.Ledger().Root(keep)
-		if err != nil {
-			return nil, err
-		}
-		bound = append(bound, checkpoint.Checkpoint{Size: keep, Root: root})
+	if err != nil || keep == 0 {
+		return fsm.TreeHead{}, err
 	}
 
-	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
-	if errors.Is(err, fsm.ErrNotFound) {
-		return bound, nil
-	}
-	if err != nil {
-		return nil, err
+	root, err := v.Ledger().Root(keep)
+	return fsm.TreeHead{Size: keep, Root: root}, err
+}
+
+// shunned reports whether there is evidence against a region, and this region's operators have not approved its
+// readmission. Once they have, the mirror must reach the entries that the region keeps, to compare them with the lock.
+func shunned(own *fsm.View, region string) (bool, error) {
+	hasEvidence, err := own.HasEvidence(region)
+	if err != nil || !hasEvidence {
+		return false, err
 	}
 
-	for _, note := range slices.Concat(lock.Notes, lock.Taken) {
-		locked, err := fsm.UnverifiedCheckpoint(note)
-		if err != nil {
-			return nil, err
-		}
-		bound = append(bound, *locked)
-	}
-	return bound, nil
+	approved, err := own.ApprovesReadmission(region)
+	return !approved, err
 }
 
 // PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
 // evidence against it, and a mirror that is larger than the free space that is left. So a region that records without
 // end cannot stop this region or the other mirrors.
 func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
-	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) })
+	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return shunned(v, region) })
 	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}

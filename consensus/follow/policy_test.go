@@ -62,8 +62,8 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 
 	other := testregion.New(t, fed, "b")
 	other.Session("bob", "s2")
-	if keep, err := toKeep(other.View()); err != nil || keep != 0 {
-		t.Errorf("another ledger, as long as what was voted for: kept %v, %v", keep, err)
+	if keep, err := toKeep(other.View()); err != nil || keep != first.Size {
+		t.Errorf("another ledger that shares only the first vote: kept %v, %v; want %d", keep, err, first.Size)
 	}
 }
 

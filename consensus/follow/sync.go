@@ -12,7 +12,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 )
@@ -57,13 +56,13 @@ type syncAttempt struct {
 	follower *Follower
 	peers    []peer.ID
 	pruned   []peer.ID // those that no longer have what the snapshot needs
-	bound    []checkpoint.Checkpoint
+	bound    bounds
 	store    store.Store // in folderImporting; may be nil
 	importer *fsm.Import // nil until a snapshot is verified
 	loggedAt time.Time
 }
 
-// sync makes one attempt. It returns [ErrSynced], [ErrContradicted], or why another attempt is needed.
+// sync makes one attempt. It returns [ErrSynced], an error of [bounds.check], or why another attempt is needed.
 func (f *Follower) sync(ctx context.Context) error {
 	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
 	err := attempt.run(ctx)
@@ -101,7 +100,7 @@ func (f *Follower) syncPeers() []peer.ID {
 
 func (a *syncAttempt) run(ctx context.Context) (err error) {
 	a.tidy = false
-	if a.bound, err = fsm.Query(a.follower.cfg.Replica, a.follower.cfg.bound); err != nil {
+	if a.bound, err = a.follower.bounds(); err != nil {
 		return err
 	}
 
@@ -111,16 +110,13 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 	}
 
 	confirmed := a.follower.credible(a.follower.offering)
-	return a.approve(a.follower.at.size, a.bound, confirmed)
-}
+	err = a.approve(a.follower.at.size, a.bound, confirmed)
 
-// ownCertificate returns what a replica of this node's region is bound to: its newest certified checkpoint.
-func ownCertificate(v *fsm.View) ([]checkpoint.Checkpoint, error) {
-	seal, _, err := v.NewestCertificate()
-	if err != nil || seal == nil {
-		return nil, err
+	// The import began under another lock, and has too few hashes for this one.
+	if errors.Is(err, errLockUnproven) {
+		return errors.Join(err, a.Abandon())
 	}
-	return []checkpoint.Checkpoint{*seal.Checkpoint()}, nil
+	return err
 }
 
 // build completes the store in folderImporting.
@@ -256,9 +252,7 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 	if !more || !want.Edge {
 		return nil
 	}
-	for i := range a.bound {
-		want.From = min(want.From, a.bound[i].Size-1)
-	}
+	want.From = a.bound.firstHash(want.From)
 
 	type offer struct {
 		peer  peer.ID
@@ -272,6 +266,13 @@ func (a *syncAttempt) fetchEdge(ctx context.Context) error {
 			return true, nil
 		})
 		a.blame(p, err)
+	}
+
+	// Fail before the entries are fetched. The snapshot stays, so the next attempt only asks for this batch again.
+	answered := len(offers) > 0
+	offers = slices.DeleteFunc(offers, func(o offer) bool { return !a.bound.reachesLock(o.batch.From) })
+	if answered && len(offers) == 0 {
+		return a.bound.unproven()
 	}
 
 	// A liar may begin with hashes that nobody else has, and never send the rest. So after each import that did not get

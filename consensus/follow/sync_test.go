@@ -182,9 +182,10 @@ func TestStateSyncTrustsNoPeer(t *testing.T) {
 	})
 }
 
-func TestALockIsCheckedIfAnyPeerHasItsHashes(t *testing.T) {
-	for aside, stingy := range [][]peer.ID{{"a1"}, {"a1", "a2"}} {
-		withVoter(t, func(_ *testing.T, o *agingOrigin, v *syncingVoter) {
+// TestASnapshotNeedsTheHashesOfTheLock: one peer that has them is enough. Without any, the mirror keeps its ledger.
+func TestASnapshotNeedsTheHashesOfTheLock(t *testing.T) {
+	for _, stingy := range [][]peer.ID{{"a1"}, {"a1", "a2"}} {
+		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 			v.voteAndLeave()
 			o.age().prune()
 			for _, p := range stingy {
@@ -195,8 +196,19 @@ func TestALockIsCheckedIfAnyPeerHasItsHashes(t *testing.T) {
 				}))
 			}
 
-			v.start(time.Second)
-			v.wantMirror(256, aside) // an unchecked lock keeps the old store
+			mirror := v.start(time.Second)
+			if len(stingy) == 2 {
+				if st := mirror.Status(); st.Blame == nil || st.Blame.Code != RefusedUnproven || st.Size >= 256 {
+					t.Fatalf("the mirror has %d entries and the blame %+v, want the old ledger and %q",
+						st.Size, st.Blame, RefusedUnproven)
+				}
+				v.mesh.add("a2", o.handler())
+				v.told.mu.Lock()
+				v.told.refused = nil
+				v.told.mu.Unlock()
+				pass(2 * time.Minute)
+			}
+			v.wantMirror(256, 0)
 		})
 	}
 }

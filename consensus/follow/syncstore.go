@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/durable"
 )
@@ -17,9 +16,6 @@ import (
 // ErrSynced is returned by [Follower.Run] when state sync has built a verified store beside the replica's. The caller
 // closes the replica, calls [StateSync.Swap], and opens the replica again.
 var ErrSynced = errors.New("state sync has a newer state for this replica")
-
-// ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
-var ErrContradicted = errors.New("the region's snapshot contradicts what this node has")
 
 // Folders in [StateSync.workDir].
 const (
@@ -130,7 +126,7 @@ func renameDir(from, to string) error {
 
 // approve returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound to these
 // checkpoints. confirmed says whether enough peers have pruned what it lacks.
-func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint, confirmed bool) error {
+func (s *StateSync) approve(size int64, bound bounds, confirmed bool) error {
 	st, err := s.OpenStore(s.path(folderImporting))
 	if err != nil {
 		return StoreError(err)
@@ -141,7 +137,7 @@ func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint, confirmed
 	}
 
 	newer := imported.Size() > size
-	proved, err := fsm.Query(imported, func(v *fsm.View) (bool, error) { return extends(v, bound) })
+	proved, err := fsm.Query(imported, func(v *fsm.View) (bool, error) { return bound.check(v) })
 	if err := errors.Join(err, imported.Close()); err != nil {
 		return err
 	}
@@ -155,32 +151,4 @@ func (s *StateSync) approve(size int64, bound []checkpoint.Checkpoint, confirmed
 		s.asideSize = size
 	}
 	return ErrSynced
-}
-
-// extends returns [ErrContradicted] if a ledger has another root than a checkpoint that it reaches. proved is false if
-// it lacks the hashes to tell.
-func extends(v *fsm.View, bound []checkpoint.Checkpoint) (proved bool, err error) {
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return false, err
-	}
-
-	proved = true
-	for i := range bound {
-		c := &bound[i]
-		if c.Size > size {
-			continue
-		}
-
-		switch root, err := v.Ledger().Root(c.Size); {
-		case errors.Is(err, fsm.ErrPruned):
-			proved = false
-		case err != nil:
-			return false, err
-		case root != c.Root:
-			return false, fmt.Errorf("%w: its first %d entries have root %x, but %x was attested or voted for",
-				ErrContradicted, c.Size, root[:], c.Root)
-		}
-	}
-	return proved, nil
 }

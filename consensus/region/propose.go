@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -226,8 +227,8 @@ func (r *Region) RaiseVersion(version int64, program string) error {
 }
 
 // StepDocument commits the region's next step toward the next federation document; see [fsm.EncodeDocumentStep].
-func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte) error {
-	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document) })
+func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error {
+	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document, proof...) })
 }
 
 func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {

@@ -40,6 +40,7 @@ const (
 	RegionVoter       = "region.voter"
 	RegionRules       = "region.rules"
 	RegionRecover     = "region.recover"
+	RegionConfirm     = "region.confirm"     // restarts the lock on another region
 	FederationAdopt   = "federation.adopt"   // in a federation of one region
 	FederationApprove = "federation.approve" // in a federation of several regions
 	ChildRegister     = "child.register"
@@ -247,6 +248,10 @@ var table = []Info{
 	{
 		Name: RegionRecover, Senders: Operators, ChangesRegion: true,
 		Words: Words{Do: "recover", Did: "recovered", Object: "the region"},
+	},
+	{
+		Name: RegionConfirm, Senders: Operators, ChangesRegion: true,
+		Words: Words{Do: "confirm", Did: "confirmed", Object: "a checkpoint of another region"},
 	},
 	{
 		Name: FederationAdopt, Senders: Operators, ChangesRegion: true, TakesAway: true,

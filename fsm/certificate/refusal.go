@@ -28,7 +28,8 @@ const (
 // Codes of refusals: why a region does not cosign. Other codes that match [a-z-]{1,32} are valid too.
 const (
 	RefusedDiverged     = "diverged"      // re-execution gives another outcome, root or state
-	RefusedNotExtending = "not-extending" // it does not extend the checkpoint that this region voted for
+	RefusedNotExtending = "not-extending" // it does not extend this region's lock
+	RefusedUnproven     = "unproven"      // nobody offers the hashes that lead to it from this region's lock
 	RefusedEvidence     = "evidence"      // the origin signed two contradicting checkpoints
 	RefusedEntry        = "entry"         // an entry is malformed or its signature is invalid
 	RefusedTime         = "time"          // its log time is earlier than before

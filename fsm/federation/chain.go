@@ -189,6 +189,17 @@ func (r *Region) checkMarket(next *Region, federated bool) error {
 	return nil
 }
 
+// Readmitted returns the region that begins a generation with this version and keeps entries of its ledger, or nil.
+// [Document.CheckSuccessor] allows only one.
+func (d *Document) Readmitted() *Region {
+	for i := range d.Regions {
+		if r := &d.Regions[i]; r.Generation == d.Version && r.Keeps.Entries > 0 {
+			return r
+		}
+	}
+	return nil
+}
+
 // ChangedRegions returns the regions that continue under next with other operators, addresses, keys or market rules.
 func (d *Document) ChangedRegions(next *Document) []string {
 	var names []string

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -168,6 +169,13 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 		}
 	}
 
+	for i := range status.Regions {
+		if certified := rp.Certificates.Checkpoint(status.Regions[i].Region); certified != nil {
+			status.Regions[i].Certificate = fsm.HeadOf(certified).String()
+			status.Regions[i].CertificateVersion = certified.Document
+		}
+	}
+
 	markSilent(status, time.Now())
 	return rp.readIfOpen(func(v *fsm.View) error {
 		return addAttested(v, status, isVoter)
@@ -187,7 +195,7 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 	}
 
 	if isVoter {
-		if err := markPending(v, status.Regions); err != nil {
+		if err := addLocks(v, status.Regions); err != nil {
 			return err
 		}
 	}
@@ -233,18 +241,27 @@ func markSilent(s *wire.Status, now time.Time) {
 	}
 }
 
-// markPending marks the regions that get no votes because the handover of locks is not finished for them.
-func markPending(v *fsm.View, regions []wire.RegionStatus) error {
+// addLocks adds this region's lock on each other region, and whether it is pending or frozen.
+func addLocks(v *fsm.View, regions []wire.RegionStatus) error {
 	if size, err := v.Ledger().Size(); err != nil || size == 0 { // the region is not bootstrapped yet
 		return err
 	}
 
+	doc, err := v.Document()
+	if err != nil {
+		return err
+	}
+
 	for i := range regions {
-		taken, err := v.LocksTakenOn(regions[i].Region)
-		if err != nil {
+		taken, err1 := v.LocksTakenOn(regions[i].Region)
+		lock, err2 := v.Lock(regions[i].Region)
+		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
+
 		regions[i].Pending = !taken
+		regions[i].Lock = lock.Head.String()
+		regions[i].Frozen = lock.FrozenUnder == doc.Version
 	}
 
 	return nil

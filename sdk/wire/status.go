@@ -252,6 +252,15 @@ type RegionStatus struct {
 	Heard     string `json:"heard,omitempty"`     // time of its last message, RFC 3339
 	Connected int    `json:"connected,omitempty"` // number of its nodes that this node is connected to
 	Silent    bool   `json:"silent,omitempty"`    // it is not connected, and has sent nothing recently
+
+	// SIZE:ROOT of its latest certificate that this node knows
+	Certificate string `json:"certificate,omitempty"`
+	// version of the federation document that this certificate names
+	CertificateVersion int64 `json:"certificate_version,omitempty"`
+	// SIZE:ROOT of this region's lock on it, which every further vote must extend; only voters know it
+	Lock string `json:"lock,omitempty"`
+	// this region has prepared to readmit it, and casts no votes for it until the next federation document
+	Frozen bool `json:"frozen,omitempty"`
 }
 
 // Signing returns the number of regions that can sign this region's checkpoints now, this one included.

@@ -14,6 +14,8 @@ import (
 	"bytes"
 	"slices"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
@@ -30,8 +32,8 @@ type Federation struct {
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
-	// CheckKept is [Ledgers.CheckKept].
-	CheckKept func(region string, k federation.Kept) error
+	// ProveKept is [Ledgers.ProveKept].
+	ProveKept func(origin string, keeps federation.Kept) (tlog.TreeProof, error)
 	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
 	// TimedOut is true if the region's newest round has taken too long.
@@ -84,13 +86,28 @@ func (f *Federation) VoteStep() *fsm.DocumentStep {
 		return nil
 	}
 
-	s := f.newStep(fsm.StepPrepare, round, digest, nil)
-	// The region is locked on the document that it committed to. Only a newer quorum releases that lock.
-	if own.Committed.Round > 0 && own.Committed.Digest != digest {
-		s.Seen = prepared.round
-		s.Endorsements = prepared.signatures
-	}
+	// An earlier quorum for the document releases the region from another one that it has committed to. It also
+	// replaces the region's own check of a readmission.
+	s := f.newStep(fsm.StepPrepare, round, digest, prepared.signatures)
+	s.Seen = prepared.round
 	return s
+}
+
+// Attachments returns the document and the proof that [fsm.EncodeDocumentStep] needs for a step of
+// [Federation.VoteStep].
+func (f *Federation) Attachments(s *fsm.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
+	if s.Step != fsm.StepPrepare || s.Seen > 0 {
+		return nil, nil, nil
+	}
+
+	document = f.Text(s.Digest)
+	next, err := federation.Parse(document)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	proof, err = f.proveReadmission(next)
+	return document, proof, err
 }
 
 func (f *Federation) newStep(
@@ -278,7 +295,7 @@ func (f *Federation) evaluate(proposal *Proposal) {
 		if err == nil && f.Document.CheckSuccessor(next) == nil {
 			proposal.Document = next
 			changed = f.Document.ChangedRegions(next)
-			if err := f.checkKept(next); err != nil {
+			if _, err := f.proveReadmission(next); err != nil {
 				proposal.Refused = err.Error()
 			}
 		}
@@ -295,15 +312,11 @@ func (f *Federation) evaluate(proposal *Proposal) {
 	}
 }
 
-// checkKept returns an error if a region would use a new generation to rewrite its ledger.
-func (f *Federation) checkKept(next *federation.Document) error {
-	for i := range next.Regions {
-		r := &next.Regions[i]
-		if r.Generation == next.Version && r.Keeps.Entries > 0 {
-			if err := f.CheckKept(r.Name, r.Keeps); err != nil {
-				return err
-			}
-		}
+// proveReadmission returns the result of [Federation.ProveKept] for the region that a document readmits, if any.
+func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
+	origin := next.Readmitted()
+	if origin == nil {
+		return nil, nil
 	}
-	return nil
+	return f.ProveKept(origin.Name, origin.Keeps)
 }

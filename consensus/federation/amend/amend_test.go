@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
@@ -194,7 +196,7 @@ func (w *world) step(name string, late, stale bool) {
 
 	var document []byte
 	f.Sign(s, func() (pci.Signer, error) { return w.fed.Cosign[name], nil })
-	if s.Step == fsm.StepAdopt {
+	if s.Step == fsm.StepAdopt || s.Step == fsm.StepPrepare {
 		document = w.text(s.Digest)
 	}
 
@@ -323,7 +325,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 				Document:  fed.Document,
 				Choices:   map[string]*fsm.Choice{},
 				Text:      func([32]byte) []byte { return next.Canonical() },
-				CheckKept: func(string, federation.Kept) error { return differs },
+				ProveKept: func(string, federation.Kept) (tlog.TreeProof, error) { return nil, differs },
 			}
 
 			for i, name := range names {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -24,7 +25,7 @@ const (
 // Raft commits commands to the region's log. A *region.Region implements it.
 type Raft interface {
 	IsLeader() bool
-	StepDocument(s *fsm.DocumentStep, document []byte) error
+	StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error
 	Attest(ctx context.Context, command []byte) (*fsm.Attested, error)
 }
 
@@ -82,7 +83,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	// 3. Vote on the next document.
 	if mayVote {
 		if s := votes.VoteStep(); s != nil {
-			return d.propose(raft, votes, s, nil)
+			return d.vote(raft, votes, s)
 		}
 	}
 
@@ -133,9 +134,21 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 	return 0, true
 }
 
-// propose signs a step if it needs that, and commits it to the region's log. document is nil except in an adoption.
-// propose returns the delay until the next poll.
-func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document []byte) time.Duration {
+// vote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
+func (d *Driver) vote(raft Raft, f *Federation, s *fsm.DocumentStep) time.Duration {
+	document, proof, err := f.Attachments(s)
+	if err != nil {
+		d.Log.Debug("cannot check the next federation document", "error", err)
+		return IdleInterval
+	}
+	return d.propose(raft, f, s, document, proof...)
+}
+
+// propose signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It returns
+// the delay until the next poll.
+func (d *Driver) propose(
+	raft Raft, f *Federation, s *fsm.DocumentStep, document []byte, proof ...ledger.Hash,
+) time.Duration {
 	if d.repeatsLast(s) {
 		d.Log.Warn("this region cannot take the next step toward a new federation document: "+
 			"check that all regions run the same release", "step", stepName(s))
@@ -145,7 +158,7 @@ func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document
 		d.Log.Warn("cannot sign this region's vote on the next federation document; trying again", "error", err)
 		return IdleInterval
 	}
-	if err := raft.StepDocument(s, document); err != nil {
+	if err := raft.StepDocument(s, document, proof...); err != nil {
 		d.Log.Debug("cannot take a step toward the next federation document", "step", s.Step, "error", err)
 		return IdleInterval
 	}

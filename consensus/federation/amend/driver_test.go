@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -37,12 +38,12 @@ type leader struct {
 
 func (*leader) IsLeader() bool { return true }
 
-func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte) error {
+func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error {
 	if l.adoptsUpTo > 0 && s.Step == fsm.StepAdopt && s.Version > l.adoptsUpTo {
 		return errors.New("leadership lost")
 	}
 	l.commands++
-	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document))
+	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document, proof...))
 	return nil
 }
 

@@ -1,11 +1,10 @@
 package amend_test
 
 import (
+	"fmt"
 	"log/slog"
 	"slices"
 	"testing"
-
-	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
@@ -31,18 +30,26 @@ func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalRea
 	}
 
 	l := c.regions[region]
-	var last tlog.TreeProof
-	var taken []tlog.TreeProof
-	if lock, err := l.View().Lock("b"); err == nil {
-		last, _ = of.ConsistencyProof(lock.Last.Size, size) // empty before the first vote
-		for _, signed := range lock.Taken {
-			from, _ := fsm.UnverifiedCheckpoint(signed)
-			proof, _ := of.ConsistencyProof(from.Size, size)
-			taken = append(taken, proof)
-		}
+	lock, err := l.View().Lock("b")
+	if err != nil {
+		c.t.Fatal(err)
 	}
 
-	return l.Apply(fsm.EncodeVote("b", doc.Version, note, last, taken...)).Attested.Refusal
+	proof, _ := of.ConsistencyProof(lock.Head.Size, size) // if there is none, the vote is refused
+	return l.Apply(fsm.EncodeVote("b", doc.Version, note, proof)).Attested.Refusal
+}
+
+// grow adds entries to the ledger of region b until it has at least size, and returns it.
+func (c *cluster) grow(size int64) ledger.View {
+	c.t.Helper()
+	b := c.regions["b"]
+	b.Now += 600_000 // a new sender repeats the nonces of the last one
+	operator := c.fed.Operator("b", b.Now)
+	operator.Follow(b.Machine.InForce())
+	for b.Machine.Size() < size {
+		b.Accept(operator.Register("b", c.fed.Agent(fmt.Sprint("agent-", b.Machine.Size()), b.Now)))
+	}
+	return b.View().Ledger()
 }
 
 func (c *cluster) mustVote(region string, of ledger.View, size int64) {
@@ -53,7 +60,7 @@ func (c *cluster) mustVote(region string, of ledger.View, size int64) {
 }
 
 // TestForkBeforeAChange: region b signs two ledgers. With the Byzantine regions c and d, the votes of g, h, i and j
-// certify the one. Five regions report five checkpoints of the other, more than a region can take over. The other
+// certify the one. Five regions report five checkpoints of the other. The other
 // ledger must get no vote, however many changes follow.
 func TestForkBeforeAChange(t *testing.T) {
 	c := newCluster(t, 10)
@@ -90,7 +97,7 @@ func TestForkBeforeAChange(t *testing.T) {
 // lock without it.
 func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	c := newCluster(t, 5)
-	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
+	certified, other := c.grow(19), fsmtest.Fork(40, 5, "'")
 	next := c.approve(removeFifth)
 	for _, l := range c.regions {
 		l.adoptsUpTo = 1
@@ -110,9 +117,12 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 
 	c.noMirror[[2]string{"a", "d"}] = true // so a has no more reports than it needs
 	c.adopt(next)
-	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedTaken {
+	certified = c.grow(30)
+	c.regions["b"].Seal() // after its report, which would have the seal too
+	c.settle()
+	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedConsistency {
 		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q",
-			refusal, fsm.RefusedTaken)
+			refusal, fsm.RefusedConsistency)
 	}
 	c.mustVote("a", certified, 30)
 }
@@ -122,7 +132,7 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 // appends a report without locks.
 func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c := newCluster(t, 4)
-	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
+	certified, other := c.grow(19), fsmtest.Fork(40, 5, "'")
 	c.mustVote("c", certified, 19)
 	c.mustVote("d", certified, 19)
 	thief := &leader{Region: testregion.New(t, c.fed, "c")}
@@ -133,6 +143,8 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	a := c.regions["a"]
 	a.offline = true
 	c.changeThreshold(0.96)
+	certified = c.grow(30)
+	c.regions["b"].Seal()
 
 	for _, l := range []*leader{thief, a} {
 		ledgers := &l.driver.Ledgers
@@ -169,6 +181,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 		c.mustVote(name, b.View().Ledger(), b.Machine.Size())
 	}
 
+	b.Seal()
 	c.noMirror[[2]string{"a", "b"}] = true
 	for _, least := range []float64{0.96, 0.97} {
 		c.changeThreshold(least)
@@ -186,6 +199,53 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
 	if got := c.regions["a"].driver.Pending(); got != 0 {
 		t.Errorf("with a mirror, region a counts %d pending origins, want 0", got)
+	}
+}
+
+// TestOriginHandsOverItsOwnSeal: a founder signs its first certificates alone, so no other region has a lock on them.
+func TestOriginHandsOverItsOwnSeal(t *testing.T) {
+	c := newCluster(t, 4)
+	c.grow(10)
+	sealed := fsm.HeadOf(c.regions["b"].Seal().Checkpoint())
+
+	c.regions["d"].offline = true // so that a needs the report of b
+	c.changeThreshold(0.96)
+	if lock, err := c.regions["a"].View().Lock("b"); err != nil || lock.Head != sealed {
+		t.Errorf("the lock on region b is %v, %v; want its seal %v", lock.Head, err, sealed)
+	}
+}
+
+// TestDriversReadmitOnlyTheLockedLedger: the regions have voted for different checkpoints, smaller and larger than what
+// region b keeps.
+func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
+	for _, truthful := range []bool{true, false} {
+		c := newCluster(t, 4)
+		ours := c.grow(30)
+		kept := ours
+		if !truthful {
+			kept = fsmtest.Fork(40, 5, "'")
+		}
+
+		c.mustVote("a", ours, 10)
+		c.mustVote("c", ours, 20)
+		c.mustVote("d", ours, 30)
+		root, err := kept.Root(20)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		c.regions["b"].offline = true
+		c.approve(func(d *federation.Document) {
+			b := &d.Regions[1]
+			b.Generation = d.Version
+			b.LogKey, b.CosignKey = fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
+			b.Keeps = federation.Kept{Entries: 20, Root: root}
+		})
+		c.settle()
+
+		if adopted := c.regions["a"].Machine.InForce().Version == 2; adopted != truthful {
+			t.Errorf("the document is truthful: %v, and was adopted: %v", truthful, adopted)
+		}
 	}
 }
 

@@ -4,8 +4,11 @@ import (
 	"errors"
 	"fmt"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // Ledgers is what a node can read: the state of its own region, and its mirrors of the other regions' ledgers.
@@ -32,7 +35,7 @@ func (l Ledgers) Federation() (*Federation, error) {
 		Region:    l.Region,
 		Choices:   map[string]*fsm.Choice{},
 		Versions:  map[string]int64{},
-		CheckKept: l.CheckKept,
+		ProveKept: l.ProveKept,
 	}
 
 	votes.Text = func(digest [32]byte) []byte {
@@ -103,41 +106,48 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	return nil, err
 }
 
-var errMirrorShort = errors.New("the mirror has fewer entries")
-
-// CheckKept returns an error if a region's ledger does not begin with kept, the prefix that a proposed document says
-// the region keeps in its new generation.
-//
-// If the mirror is too short to compare, it is enough that the document keeps all entries that this region voted for.
-// The vote is a lock, so another ledger will get no votes from this region. See [fsm.Lock].
-func (l Ledgers) CheckKept(region string, kept federation.Kept) error {
-	compare := func(v *fsm.View) (err error) {
-		if size, err := v.Ledger().Size(); err != nil || size < kept.Entries {
-			return errors.Join(errMirrorShort, err)
-		}
-		same, err := fsm.Keeps(kept, v.Ledger())
-		if errors.Is(err, fsm.ErrPruned) {
-			return fmt.Errorf("the %d entries that region %s keeps are too old to compare: restore it from a newer "+
-				"backup, or let it begin a new ledger: %w", kept.Entries, region, err)
-		}
-		if err == nil && !same {
-			err = fmt.Errorf("the ledger of region %s does not begin with the %d entries that the document keeps",
-				region, kept.Entries)
-		}
-		return err
+// lockOn returns this region's lock on an origin.
+func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
+	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(origin) })
+	if err != nil {
+		return fsm.TreeHead{}, err
 	}
-	if err := l.Read(region, compare); region == l.Region || !errors.Is(err, errMirrorShort) {
-		return err
+	return lock.Head, nil
+}
+
+// ProveKept returns the consistency proof between this region's lock on an origin and the entries that the origin keeps
+// in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
+// there is no proof.
+func (l Ledgers) ProveKept(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.LocksTakenOn(origin) })
+	lock, err2 := l.lockOn(origin)
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
 	}
 
-	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(region) })
+	advice := fmt.Sprintf("if this lasts, see `bizra region lock %s`", origin)
+	if !taken {
+		return nil, fmt.Errorf("region %s is pending, because this region has not taken over the locks on it: %s",
+			origin, advice)
+	}
+
+	kept := fsm.KeptHead(keeps)
+	if kept == lock {
+		return nil, nil
+	}
+
+	proof, err := query(l, origin, func(v *fsm.View) (tlog.TreeProof, error) { return v.ProveConsistent(kept, lock) })
 	switch {
-	case errors.Is(err, fsm.ErrNotFound):
-		return nil
-	case err == nil && lock.Last.Size > kept.Entries:
-		return fmt.Errorf("this region voted for %d entries of region %s, but the document keeps %d, "+
-			"and this node's mirror is too short to compare them", lock.Last.Size, region, kept.Entries)
+	case err == nil:
+		return proof, nil
+	case errors.Is(err, fsm.ErrOtherRoot):
+		return nil, fmt.Errorf("the %d entries that region %s keeps and this region's lock on %d entries are not both "+
+			"in this node's mirror: %w", kept.Size, origin, lock.Size, err)
+	case errors.Is(err, ledger.ErrOutOfRange):
+		return nil, fmt.Errorf("this node's mirror of region %s is too short to compare the %d entries that it keeps "+
+			"with this region's lock on %d entries: %s", origin, kept.Size, lock.Size, advice)
+	default:
+		return nil, fmt.Errorf("cannot compare the %d entries that region %s keeps with this region's lock on %d "+
+			"entries: %w; %s", kept.Size, origin, lock.Size, err, advice)
 	}
-
-	return err
 }

@@ -1,18 +1,16 @@
 package amend
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// The handover of locks is this protocol's view change; fsm/attest_locks.go says why it is needed. After a region has
+// The handover of locks is this protocol's view change; fsm/attest_handover.go says why it is needed. After a region has
 // adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
@@ -20,7 +18,8 @@ import (
 //     NEW-VIEW.
 //
 // Step 2 can succeed for some origins and not for others. Those stay pending, and the step is repeated for them.
-// Safety depends on this file, because the state machine cannot read the other regions' reports.
+// This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
+// reports.
 
 // progress says how far a region is with the handover to the document in force.
 type progress struct {
@@ -89,21 +88,24 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	if err := l.readReports(h); err != nil {
 		return err
 	}
-	notes, stillPending := l.selectLocks(h, state.pending)
+	moves, stillPending, err := l.selectLocks(h, state.pending)
+	if err != nil {
+		return err
+	}
 	if state.taken && len(stillPending) == len(state.pending) {
 		return nil // the command would change nothing
 	}
 	if len(stillPending) > 0 {
 		d.Log.Warn("this region does not vote for some regions until its mirrors of their ledgers contain the "+
 			"checkpoints that others voted for; "+
-			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", stillPending)
+			"if this lasts, see the runbook \"A region is pending\"", "regions", stillPending)
 	}
-	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, stillPending...))
+	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, moves, stillPending...))
 	return err
 }
 
-// report signs and proposes the region's report. The locks cannot change meanwhile, because the region does not vote
-// before it has reported.
+// report signs and proposes the region's report. If a lock moves meanwhile, the step has no effect, and the next poll
+// repeats it.
 func (d *Driver) report(raft Raft, doc *federation.Document) error {
 	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
 		return v.DueReport(doc.Version)
@@ -165,12 +167,7 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 type handover struct {
 	before, doc *federation.Document
 	reporters   []string // the regions whose reports count
-	reports     []report
-}
-
-type report struct {
-	fsm.LockReport
-	notes map[string][][]byte // by origin; their signatures are not verified yet
+	reports     []fsm.LockReport
 }
 
 // newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
@@ -211,19 +208,9 @@ func (l Ledgers) readReports(h *handover) error {
 // add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the
 // locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
 func (h *handover) add(r fsm.LockReport) {
-	if r.Version != h.doc.Version {
-		return
+	if r.Version == h.doc.Version {
+		h.reports = append(h.reports, r)
 	}
-
-	notes := map[string][][]byte{}
-	for _, note := range r.Notes {
-		// Only a Byzantine region exceeds the limit, and safety does not depend on its report.
-		if c, err := fsm.UnverifiedCheckpoint(note); err == nil && len(notes[c.Region()]) < fsm.LocksReportedMax {
-			notes[c.Region()] = append(notes[c.Region()], note)
-		}
-	}
-
-	h.reports = append(h.reports, report{r, notes})
 }
 
 // enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
@@ -241,134 +228,96 @@ func (h *handover) enough(reports, complete int) bool {
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// selectLocks returns the locks to take over on the given origins, and the origins that stay pending.
-func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pending []string) {
+// selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
+func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMove, pending []string, err error) {
 	for _, origin := range origins {
-		var selected [][]byte
-		var ok bool
+		// A generation that begins with this document has no earlier certificates.
+		if !h.before.SameLedger(h.doc, origin) {
+			continue
+		}
 
-		// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
-		err := l.Read(origin, func(v *fsm.View) error {
-			if err := h.replacePruned(origin, v); err != nil {
-				return err
-			}
-
-			selected, ok = h.locksOn(origin, func(c *checkpoint.Checkpoint) bool {
-				root, err := v.Ledger().Root(c.Size)
-				return err == nil && root == c.Root
-			})
-			return nil
-		})
+		lock, err := l.lockOn(origin)
 		if err != nil {
-			// A mirror that cannot be read contains none of the checkpoints.
-			selected, ok = h.locksOn(origin, func(*checkpoint.Checkpoint) bool { return false })
+			return nil, nil, err
 		}
 
-		notes = append(notes, selected...)
-		if !ok {
+		move, ok := l.selectLock(h, origin, lock)
+		switch {
+		case !ok:
 			pending = append(pending, origin)
+		case move.To != lock:
+			moves = append(moves, move)
 		}
 	}
-	return notes, pending
+	return moves, pending, nil
 }
 
-// replacePruned replaces each reported checkpoint that is older than the mirror's hashes by the checkpoint of the
-// mirror's certificate. That one is larger, so it extends every certificate that they protect. Otherwise each would
-// fill a place for ever, like a fork.
-func (h *handover) replacePruned(origin string, mirror *fsm.View) error {
-	seal, certificate, err := mirror.NewestCertificate()
-	if err != nil || seal == nil || seal.Origin != h.doc.Origin(origin) {
-		return err
-	}
+// selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
+// node cannot prove that for any move.
+func (l Ledgers) selectLock(h *handover, origin string, lock fsm.TreeHead) (move fsm.LockMove, ok bool) {
+	move.Origin = origin
 
-	firstHash, err := mirror.Ledger().FirstHash()
+	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
+	err := l.Read(origin, func(mirror *fsm.View) error {
+		sealed, err := sealedSize(mirror, h.doc.Origin(origin))
+		if err != nil {
+			return err
+		}
+		if err := mirror.Contains(lock); err != nil {
+			return err
+		}
+
+		move.To, ok = h.largestLock(origin, lock, func(reported fsm.TreeHead) bool {
+			// An origin stops sealing while its seals wait for certificates. So a false report of later entries
+			// would move the lock beyond all checkpoints that this region could ever vote for.
+			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
+		})
+		move.Proof, err = mirror.ProveConsistent(lock, move.To)
+		return err
+	})
 	if err != nil {
-		return err
+		// Without a mirror that contains the lock, only reports of the same lock or of none count.
+		move.To, ok = h.largestLock(origin, lock, func(fsm.TreeHead) bool { return false })
 	}
-
-	for _, r := range h.reports {
-		for i, note := range r.notes[origin] {
-			if c, err := fsm.UnverifiedCheckpoint(note); err == nil && c.Size < firstHash {
-				r.notes[origin][i] = fsm.CertifiedNote(certificate)
-			}
-		}
-	}
-	return nil
+	return move, ok
 }
 
-// lock is a reported checkpoint with a valid signature of its origin.
-type lock struct {
-	checkpoint.Checkpoint
-	note []byte
+// sealedSize returns the size of a mirror's latest seal, or 0 if it has none with this origin line.
+func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
+	seal, err := mirror.LastSeal()
+	if err != nil || seal == nil || seal.Origin != originLine {
+		return 0, err
+	}
+	return seal.Size, nil
 }
 
-// locksOn selects the locks to take over on an origin. They cover all locks of as many reports as [handover.enough]
-// needs. ok is false if it finds no such set. inMirror reports whether this node's mirror of the origin's ledger
-// contains a checkpoint.
+// largestLock returns the largest of this region's lock on an origin and the reported ones that count. ok is false if
+// too few reports count; see [handover.enough]. onLedger reports whether a tree head is provably on one ledger with the
+// lock and with all other heads for which it returns true.
 //
-// The result has [fsm.LocksTakenMax] places. All checkpoints in the mirror share one place, because the largest extends
-// the others. Each checkpoint that the mirror lacks needs a place of its own. A report counts only if all its
-// checkpoints have a place, and reports that need the fewest places go first. So once the mirror has caught up with an
-// honest origin, all honest reports count, whatever the others contain.
-func (h *handover) locksOn(origin string, inMirror func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
-	if !h.before.SameLedger(h.doc, origin) {
-		return nil, true // the ledger or its generation begins with this document, so nobody has voted for it before
-	}
-
-	type candidate struct {
-		complete bool
-		missing  []lock // the report's checkpoints that the mirror lacks
-	}
-	var largest lock // of the reported checkpoints that the mirror contains
-	candidates := make([]candidate, len(h.reports))
-	for i := range h.reports {
-		candidates[i].complete = h.reports[i].CompleteFor(origin)
-		for _, note := range h.reports[i].notes[origin] {
-			switch c, err := fsm.OpenCheckpoint(h.doc, note); {
-			case err != nil: // the origin did not sign it
-			case !inMirror(c):
-				candidates[i].missing = append(candidates[i].missing, lock{*c, note})
-			case c.Size > largest.Size:
-				largest = lock{*c, note}
-			}
-		}
-	}
-
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(len(a.missing), len(b.missing)) })
-	var selected []lock
-	if largest.note != nil {
-		selected = append(selected, largest)
-	}
-
+// An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
+// contain.
+func (h *handover) largestLock(
+	origin string, lock fsm.TreeHead, onLedger func(fsm.TreeHead) bool,
+) (largest fsm.TreeHead, ok bool) {
+	largest = lock
 	reports := 0
 	complete := 0
-	for _, c := range candidates {
-		if both := union(selected, c.missing); len(both) <= fsm.LocksTakenMax {
-			selected = both
-			reports++
-			if c.complete {
-				complete++
-			}
+	for i := range h.reports {
+		reported := h.reports[i].Locks[origin]
+		counts := reported.Size == 0 || reported == lock || onLedger(reported)
+		if !counts {
+			continue
+		}
+
+		reports++
+		if h.reports[i].CompleteFor(origin) {
+			complete++
+		}
+		if reported.Size > largest.Size {
+			largest = reported
 		}
 	}
 
-	if !h.enough(reports, complete) {
-		return nil, false
-	}
-
-	for i := range selected {
-		notes = append(notes, selected[i].note)
-	}
-	return notes, true
-}
-
-// union returns a new list with the checkpoints of a, and those of b that are not among them.
-func union(a, b []lock) []lock {
-	all := slices.Clone(a)
-	for i := range b {
-		if !slices.ContainsFunc(all, func(l lock) bool { return l.Checkpoint == b[i].Checkpoint }) {
-			all = append(all, b[i])
-		}
-	}
-	return all
+	return largest, h.enough(reports, complete)
 }

@@ -3,40 +3,33 @@ package amend
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs
-// to.
-func note(t *testing.T, fed *fsmtest.Federation, signer string, size int64, fork byte) []byte {
-	t.Helper()
-	c := &checkpoint.Checkpoint{
-		Origin:         fed.Document.Origin("b"),
-		Size:           size,
-		Root:           [32]byte{fork},
-		Document:       1,
-		DocumentDigest: fed.Document.Digest(),
+// headOn returns a tree head whose root says which fork it belongs to.
+func headOn(fork byte, size int64) fsm.TreeHead {
+	if size == 0 {
+		return fsm.TreeHead{}
 	}
-
-	signed, err := checkpoint.Sign(c, fed.LogKeys[signer])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return signed
+	return fsm.TreeHead{Size: size, Root: [32]byte{fork}}
 }
 
-// mirrorOf returns the function inCopy for a mirror that has the first size entries of a fork.
-func mirrorOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
-	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
+// mirrorOf returns the function onLedger for a mirror that has the first size entries of a fork.
+func mirrorOf(fork byte, size int64) func(fsm.TreeHead) bool {
+	return func(h fsm.TreeHead) bool { return h.Root[0] == fork && h.Size <= size }
+}
+
+// reportOf returns a complete report with a lock on region b.
+func reportOf(lock fsm.TreeHead) fsm.LockReport {
+	return fsm.LockReport{Complete: true, Locks: map[string]fsm.TreeHead{"b": lock}}
 }
 
 func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover {
@@ -48,54 +41,32 @@ func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover 
 	return h
 }
 
-func TestLocksOnAnOrigin(t *testing.T) {
+func TestLargestLock(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	locks := func(sizes ...int64) fsm.LockReport {
-		r := fsm.LockReport{Complete: true}
-		for _, size := range sizes {
-			r.Notes = append(r.Notes, note(t, fed, "b", size, 1))
-		}
-		return r
-	}
-
+	at := func(size int64) fsm.LockReport { return reportOf(headOn(1, size)) }
+	forked := reportOf(headOn(2, 8))
 	pending := func(r fsm.LockReport) fsm.LockReport { r.Pending = []string{"b"}; return r }
-	invented, replayed := locks(), locks()
-	for size := range int64(200) {
-		invented.Notes = append(invented.Notes, note(t, fed, "d", 100+size, 1))
-		replayed.Notes = append(replayed.Notes, note(t, fed, "b", 100+size, 1))
-	}
 
+	const staysPending = -1
 	for _, c := range []struct {
-		name    string
-		copied  int64
-		reports []fsm.LockReport
-		want    []int64 // nil if the origin stays pending
+		name           string
+		lock, mirrored int64
+		reports        []fsm.LockReport
+		want           int64
 	}{
-		{
-			"the largest in the mirror covers the others", 9,
-			[]fsm.LockReport{locks(1, 2, 3), locks(9), locks(7, 8)},
-			[]int64{9},
-		},
-		{"at the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(3, 4)}, []int64{1, 2, 3, 4}},
-		{"above the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(4, 5)}, nil},
-		{"a liar invents checkpoints", 9, []fsm.LockReport{invented, locks(7), locks(9)}, []int64{9}},
-		{
-			"a liar replays checkpoints that the mirror lacks", 7,
-			[]fsm.LockReport{replayed, locks(7), locks(8), locks(9)},
-			[]int64{7, 8, 9},
-		},
-		{"the quorum needs that liar", 7, []fsm.LockReport{replayed, locks(7), locks(9)}, nil},
-		{"and the mirror has caught up", 999, []fsm.LockReport{replayed, locks(7), locks(9)}, []int64{104}},
-		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
-		{
-			"only one report has the older locks", 9,
-			[]fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)},
-			nil,
-		},
+		{"the largest extends the others", 2, 9, []fsm.LockReport{at(2), at(9), at(7)}, 9},
+		{"the lock never goes back", 8, 9, []fsm.LockReport{at(2), at(0), at(7)}, 8},
+		{"nobody has voted", 0, 0, []fsm.LockReport{at(0), at(0), at(0)}, 0},
+		{"equal locks need no mirror", 7, 0, []fsm.LockReport{at(7), at(7), at(0)}, 7},
+		{"the mirror lags", 2, 8, []fsm.LockReport{at(2), at(9), at(7)}, staysPending},
+		{"a liar reports a fork", 2, 9, []fsm.LockReport{forked, at(2), at(5), at(7)}, 7},
+		{"the quorum needs that liar", 2, 9, []fsm.LockReport{forked, at(2), at(7)}, staysPending},
+		{"a liar calls the origin pending", 7, 9, []fsm.LockReport{pending(at(0)), at(7), at(9)}, 9},
+		{"only one report is complete", 7, 9, []fsm.LockReport{pending(at(8)), pending(at(7)), at(9)}, staysPending},
 	} {
-		notes, ok := handoverWith(fed, c.reports...).locksOn("b", mirrorOf(1, c.copied))
-		if ok != (c.want != nil) || !slices.EqualFunc(notes, locks(c.want...).Notes, slices.Equal) {
-			t.Errorf("%s: finished: %v, with the locks %s; want the sizes %d", c.name, ok, notes, c.want)
+		got, ok := handoverWith(fed, c.reports...).largestLock("b", headOn(1, c.lock), mirrorOf(1, c.mirrored))
+		if ok != (c.want != staysPending) || ok && got != headOn(1, c.want) {
+			t.Errorf("%s: finished: %v, with a lock on %d entries; want %d", c.name, ok, got.Size, c.want)
 		}
 	}
 }
@@ -105,34 +76,23 @@ func TestLocksOnAnOrigin(t *testing.T) {
 func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	const regions, certified = 10, 6
 	fed := fsmtest.New(regions, 1)
-	var all [][]byte
-	for size := range int64(8) {
-		all = append(all, note(t, fed, "b", 1+size, 1), note(t, fed, "b", 1+size, 2))
-	}
-
 	outcomes := map[bool]int{}
 	rapid.Check(t, func(rt *rapid.T) {
+		anyFork, anySize := rapid.ByteRange(1, 2), rapid.Int64Range(0, 8)
 		reports := make([]fsm.LockReport, regions)
 		for i := range reports {
-			reports[i] = fsm.LockReport{
-				Complete: true,
-				Notes:    rapid.SliceOfN(rapid.SampledFrom(all), 0, 3).Draw(rt, "locks"),
-			}
-			if i < federation.Quorum(regions)-federation.FaultsTolerated(regions) { // the honest regions of the quorum
-				reports[i].Notes = append(reports[i].Notes, note(t, fed, "b", rapid.Int64Range(certified, 8).Draw(rt, "voted"), 1))
+			reports[i] = reportOf(headOn(anyFork.Draw(rt, "fork"), anySize.Draw(rt, "size")))
+			if honestSigner := i < federation.Quorum(regions)-federation.FaultsTolerated(regions); honestSigner {
+				reports[i] = reportOf(headOn(1, rapid.Int64Range(certified, 8).Draw(rt, "voted")))
 			}
 		}
 
 		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
-		notes, ok := handoverWith(fed, known...).locksOn("b", mirrorOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
-		covered := slices.ContainsFunc(notes, func(note []byte) bool {
-			c, err := fsm.UnverifiedCheckpoint(note)
-			return err == nil && c.Root[0] == 1 && c.Size >= certified
-		})
+		mirror := mirrorOf(anyFork.Draw(rt, "mirrored fork"), rapid.Int64Range(5, 9).Draw(rt, "mirrored"))
+		lock, ok := handoverWith(fed, known...).largestLock("b", fsm.TreeHead{}, mirror)
 		outcomes[ok]++
-		if ok && !covered || len(notes) > fsm.LocksTakenMax {
-			rt.Fatalf("took over %s, want at most %d locks that cover %d entries of fork 1",
-				notes, fsm.LocksTakenMax, certified)
+		if covered := lock.Root[0] == 1 && lock.Size >= certified; ok && !covered {
+			rt.Fatalf("took over %v, want a lock that extends %d entries of fork 1", lock, certified)
 		}
 	})
 
@@ -193,27 +153,44 @@ func TestStepInVain(t *testing.T) {
 	}
 }
 
-// TestAncientLocksDoNotStopAnOrigin: slow or lying regions report more pruned checkpoints than there are places.
-func TestAncientLocksDoNotStopAnOrigin(t *testing.T) {
+// TestReportsThatAMirrorCannotProve: such a report neither counts nor stops the origin.
+func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	mirror := testregion.NewForgetful(t, "b")
-	reports := make([]fsm.LockReport, 3)
-	for i := range reports {
-		reports[i].Complete = true
-		for range 2 {
-			reports[i].Notes = append(reports[i].Notes, fsm.CertifiedNote(mirror.Certify(mirror.CertifiedDay(1))))
+	ancient := fsm.HeadOf(mirror.CertifiedDay(1).Checkpoint())
+	latest := fsm.HeadOf(mirror.OutliveHashes().Checkpoint())
+
+	opens := map[string]any{"region": "b", "session": "unsealed"}
+	mirror.Accept(mirror.Fed.Agent("late", mirror.Now).Sign(action.SessionOpen, opens, ""))
+	root, err := mirror.View().Ledger().Root(mirror.Machine.Size())
+	if err != nil {
+		t.Fatal(err)
+	}
+	unsealed := fsm.TreeHead{Size: mirror.Machine.Size(), Root: root}
+
+	own := testregion.New(t, mirror.Fed, "a")
+	ledgers := Ledgers{Region: "a", Read: func(region string, read func(*fsm.View) error) error {
+		return fsm.WithView(map[string]*fsm.Machine{"a": own.Machine, "b": mirror.Machine}[region], read)
+	}}
+
+	honest := reportOf(latest)
+	for name, head := range map[string]fsm.TreeHead{"ancient": ancient, "unsealed": unsealed} {
+		h := handoverWith(mirror.Fed, reportOf(head), honest, honest)
+		if move, ok := ledgers.selectLock(h, "b", fsm.TreeHead{}); ok {
+			t.Errorf("a report of an %s lock completes the quorum, with a move to %v", name, move.To)
+		}
+
+		h = handoverWith(mirror.Fed, reportOf(head), honest, honest, honest)
+		if move, ok := ledgers.selectLock(h, "b", fsm.TreeHead{}); !ok || move.To != latest {
+			t.Errorf("with a report of an %s lock: finished: %v, at %v; want %v", name, ok, move.To, latest)
 		}
 	}
-	want := fsm.CertifiedNote(mirror.Certify(mirror.OutliveHashes()))
 
-	ledgers := Ledgers{Region: "a", Read: func(_ string, read func(*fsm.View) error) error {
-		return fsm.WithView(mirror.Machine, read)
-	}}
-	notes, pending := ledgers.selectLocks(handoverWith(mirror.Fed, reports...), []string{"b"})
-	if len(pending) > 0 || len(notes) != 1 || !slices.Equal(notes[0], want) {
-		t.Errorf("pending: %v, taken over: %s; want only the certified %s", pending, notes, want)
+	if move, ok := ledgers.selectLock(handoverWith(mirror.Fed, honest, honest, honest), "b", ancient); ok {
+		t.Errorf("the region's own ancient lock moves to %v without a proof", move.To)
 	}
 
-	if err := ledgers.CheckKept("b", federation.Kept{Entries: 3}); !errors.Is(err, fsm.ErrPruned) {
+	kept := federation.Kept{Entries: ancient.Size, Root: ancient.Root}
+	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, fsm.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
 	}
 }

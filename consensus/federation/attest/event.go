@@ -134,4 +134,7 @@ const (
 	AlarmRefused AlarmKind = "refused"
 	// AlarmRefuses: this region refuses a checkpoint of another one.
 	AlarmRefuses AlarmKind = "refuses"
+	// AlarmUnproven: this region cannot compare another one's ledger with its lock. Either it was offline for too long
+	// and needs its operators, or the other region withholds hashes.
+	AlarmUnproven AlarmKind = "unproven"
 )

@@ -9,7 +9,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/ledger"
 )
 
 func (m *Machine) currentDocument(c *checkpoint.Checkpoint) bool {
@@ -105,11 +104,11 @@ func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.E
 	// If the ledger contains the last vote, it contains all votes, because each extends the one before.
 	matched := int64(0)
 	if last := r.votedSize(); last > 0 && last <= size {
-		same, err := sameRoot(mirror, &r.votes[len(r.votes)-1].Checkpoint)
-		if err != nil && !errors.Is(err, fsm.ErrPruned) {
+		is, err := verdictOn(mirror, &r.votes[len(r.votes)-1].Checkpoint)
+		if err != nil {
 			return nil, err
 		}
-		if same {
+		if is == agrees {
 			matched = last
 		}
 	}
@@ -122,19 +121,17 @@ func (r *region) findRewriting(mirror *fsm.View, sorted []signed) (*checkpoint.E
 		}
 
 		isThis := func(vote signed) bool { return vote.Checkpoint == n.Checkpoint }
-		inLedger := n.Size <= matched && slices.ContainsFunc(r.votes, isThis)
-		var err error
-		if !inLedger {
-			inLedger, err = sameRoot(mirror, &n.Checkpoint)
+		is := agrees
+		if n.Size > matched || !slices.ContainsFunc(r.votes, isThis) {
+			if is, err = verdictOn(mirror, &n.Checkpoint); err != nil {
+				return nil, err
+			}
 		}
 
 		switch {
-		case errors.Is(err, fsm.ErrPruned): // the ledger proves nothing about this one
-		case err != nil:
-			return nil, err
-		case !inLedger && firstAbsent == nil:
+		case is == differs && firstAbsent == nil:
 			firstAbsent = n
-		case inLedger && firstAbsent != nil:
+		case is == agrees && firstAbsent != nil:
 			return rewriting(mirror, firstAbsent, n)
 		}
 	}
@@ -201,7 +198,7 @@ func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	return true, m.examine(origin)
 }
 
-// verdict says whether the mirror of a region's ledger contains a checkpoint.
+// verdict says whether a ledger contains a checkpoint. It only decides about evidence and alarms, never about a vote.
 type verdict uint8
 
 const (
@@ -215,20 +212,24 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 		return unknown, nil
 	}
 
-	err = m.readMirror(r, func(v *fsm.View) error {
-		same, err := sameRoot(v, c)
-		switch {
-		case errors.Is(err, ledger.ErrOutOfRange), errors.Is(err, fsm.ErrPruned):
-			return nil
-		case same:
-			is = agrees
-		default:
-			is = differs
-		}
+	err = m.readMirror(r, func(v *fsm.View) (err error) {
+		is, err = verdictOn(v, c)
 		return err
 	})
-
 	return is, err
+}
+
+func verdictOn(v *fsm.View, c *checkpoint.Checkpoint) (verdict, error) {
+	switch err := v.Contains(fsm.HeadOf(c)); {
+	case err == nil:
+		return agrees, nil
+	case errors.Is(err, fsm.ErrOtherRoot):
+		return differs, nil
+	case fsm.IsUnproven(err):
+		return unknown, nil
+	default:
+		return unknown, err
+	}
 }
 
 func (m *Machine) alarmContradiction(r *region, s *Statement, kind AlarmKind, detail string) error {

@@ -47,7 +47,7 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 
 	left := map[Kind]int{
 		KindCheckpoint:  fsm.UncertifiedSealsMax,
-		KindCosignature: fsm.LockNotesMax,
+		KindCosignature: fsm.LockVotesMax,
 		KindCertificate: 2,
 		KindRefusal:     1,
 		KindEvidence:    ExchangeMessagesMax,

@@ -513,9 +513,6 @@ func (n *node) locked(origin string) int64 {
 	n.w.check(err)
 	l, err := v.Lock(origin)
 	n.w.check(v.Close())
-	if errors.Is(err, fsm.ErrNotFound) {
-		return 0
-	}
 	n.w.check(err)
-	return l.Last.Size
+	return l.Head.Size
 }

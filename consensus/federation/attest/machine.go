@@ -115,23 +115,25 @@ type region struct {
 	name string
 	self bool
 
-	votes       []signed // applied votes, oldest first; later votes must extend the last
-	taken       []signed // checkpoints that other regions are bound to; the next vote must extend them
-	notes       []signed // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
-	certificate []byte   // the newest verified one
+	lock        fsm.TreeHead // the next vote must extend it
+	frozenUnder int64        // see [fsm.Lock]
+	votes       []signed     // applied votes, oldest first
+	notes       []signed     // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
+	certificate []byte       // the newest verified one
 	certified   checkpoint.Checkpoint
 	evidence    []byte // encoded; a region that has it gets no votes
 	recorded    bool   // the evidence is applied
 	accused     proposal
 	voted       proposal
-	votedUntil  int64 // for the rate limit, see [VoteMillis]
-	awaitsLocks bool  // the last vote was refused with [fsm.RefusedLocks]
+	advanced    proposal // of the lock
+	votedUntil  int64    // for the rate limit, see [VoteMillis]
+	awaitsLocks bool     // the last vote was refused with [fsm.RefusedLocks]
 	diverged    *Diverged
 	refusal     []byte // newest refusal message of this region about its checkpoints
 	refused     refusedCheckpoint
 	refusedAt   int64
-	lines       map[int64][]byte // cosignature messages by size; repeated unchanged
-	wants       bool             // a seal was executed, but its checkpoint did not arrive
+	lines       map[checkpoint.Checkpoint][]byte // cosignature messages; repeated unchanged
+	wants       bool                             // a seal was executed, but its checkpoint did not arrive
 
 	refuses       refusedCheckpoint // checkpoint of this region that it refused last
 	refusesDetail string
@@ -194,7 +196,7 @@ func (m *Machine) reset() {
 	for i := range doc.Regions {
 		name := doc.Regions[i].Name
 		m.names = append(m.names, name)
-		m.regions[name] = &region{name: name, self: name == m.cfg.Region, lines: map[int64][]byte{}}
+		m.regions[name] = &region{name: name, self: name == m.cfg.Region, lines: map[checkpoint.Checkpoint][]byte{}}
 	}
 }
 
@@ -232,16 +234,20 @@ func (m *Machine) read(f func(v *fsm.View) error) error {
 	return nil
 }
 
-func (r *region) load(v *fsm.View) error {
+func (r *region) loadLock(v *fsm.View) error {
 	lock, err := v.Lock(r.name)
-	if err == nil {
-		var err1, err2 error
-		r.votes, err1 = parse(lock.Notes)
-		r.taken, err2 = parse(lock.Taken)
-		err = errors.Join(err1, err2)
+	if err != nil {
+		return err
 	}
 
-	if err != nil && !errors.Is(err, fsm.ErrNotFound) {
+	r.lock = lock.Head
+	r.frozenUnder = lock.FrozenUnder
+	r.votes, err = parse(lock.Votes)
+	return err
+}
+
+func (r *region) load(v *fsm.View) error {
+	if err := r.loadLock(v); err != nil {
 		return err
 	}
 
@@ -282,6 +288,7 @@ func (m *Machine) clockSetBack(millis int64) {
 	for _, name := range m.names {
 		r := m.regions[name]
 		r.voted.atMillis -= millis
+		r.advanced.atMillis -= millis
 		r.votedUntil -= millis
 		r.accused.atMillis -= millis
 		r.refusedAt -= millis
@@ -330,7 +337,9 @@ func (m *Machine) step(ev Event) error {
 
 // refusals returns the codes that a [Diverged] may have.
 func refusals() []string {
-	return []string{certificate.RefusedDiverged, certificate.RefusedEntry, certificate.RefusedTime}
+	return []string{
+		certificate.RefusedDiverged, certificate.RefusedEntry, certificate.RefusedTime, certificate.RefusedUnproven,
+	}
 }
 
 func (m *Machine) emit(o Output) { m.out = append(m.out, o) }
@@ -363,6 +372,10 @@ func (m *Machine) tick() error {
 		r := m.regions[name]
 		unrecordedEvidence := r.evidence != nil && !r.recorded
 		if len(r.notes) > 0 || unrecordedEvidence {
+			// A confirmation by the operators changes the lock without an event.
+			if err := m.read(r.loadLock); err != nil {
+				return err
+			}
 			if err := m.vote(r); err != nil {
 				return err
 			}
@@ -460,6 +473,8 @@ func (m *Machine) applied(res *fsm.Attested) error {
 	switch res.Statement {
 	case fsm.StatedVote:
 		return m.appliedVote(r, res)
+	case fsm.StatedAdvance:
+		return m.appliedAdvance(r)
 	case fsm.StatedCertificate:
 		return m.appliedCertificate(res)
 	default:
@@ -501,7 +516,7 @@ func (m *Machine) appliedEvidence(accused *region, res *fsm.Attested) error {
 
 	accused.notes = nil
 	accused.wants = false
-	accused.lines = map[int64][]byte{}
+	accused.lines = map[checkpoint.Checkpoint][]byte{}
 	m.emit(Alarm{
 		AlarmEvidence, accused.name,
 		"it signed two checkpoints that contradict each other; this region no longer votes for it",

@@ -221,7 +221,8 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	number, err := v.SealFrom(c.Size)
 	if errors.Is(err, fsm.ErrPruned) {
-		return otherRoot(v, c) // hashes are kept longer than seals
+		is, err := verdictOn(v, c) // hashes are kept longer than seals
+		return is == differs, err
 	}
 	if err != nil || number == v.Seals() {
 		return false, err // not applied yet

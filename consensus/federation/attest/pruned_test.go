@@ -13,7 +13,7 @@ import (
 )
 
 // TestRegionVotesAgainAfterPruning: region d is away while all prune the ledger of a. Then the quorum needs d, and
-// somebody replays the messages of the first day.
+// somebody replays the messages of the first day. If d's lock is older than all hashes, it needs its operators.
 func TestRegionVotesAgainAfterPruning(t *testing.T) {
 	for name, days := range map[string]int{"its lock has hashes": 4, "its lock has none": testregion.HashDays} {
 		t.Run(name, func(t *testing.T) {
@@ -57,11 +57,48 @@ func TestRegionVotesAgainAfterPruning(t *testing.T) {
 			}
 			passDay(1)
 
+			if days == testregion.HashDays {
+				if away.locked("a") != lock || !strings.Contains(w.out.String(), "bizra region lock") {
+					t.Errorf("the lock has moved from %d to %d, want an alarm instead; the last events:\n%s",
+						lock, away.locked("a"), last(w.out.String(), 12))
+				}
+				return
+			}
 			if got := origin.att.Status().Size; got != origin.m.Size() || strings.Contains(w.out.String(), "ALARM") {
 				t.Errorf("%d of %d entries are attested, want all and no alarm (%v); the last events:\n%s",
 					got, origin.m.Size(), w.stats, last(w.out.String(), 12))
 			}
 		})
+	}
+}
+
+// TestLockOfASlowRegionStaysRecent: region d follows the ledger of a, but gets each certificate before it can vote.
+func TestLockOfASlowRegionStaysRecent(t *testing.T) {
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+	origin := w.nodes["a-1"]
+	slow := w.nodes["d-1"]
+	origin.zone.sealed(w, 1)
+	w.followAndVote("a", 1000)
+	voted := slow.locked("a")
+
+	slow.crash()
+	for range 5 {
+		w.now += fsmtest.DayMillis
+		origin.zone.sealed(w, 1)
+		w.followAndVote("a", 1000)
+	}
+
+	slow.start()
+	slow.follow("a")
+	w.pruneEverywhere(origin)
+	w.elect(slow)
+	w.followAndVote("a", 1000)
+
+	lock, err := fsm.Query(slow.m, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("a") })
+	w.check(err)
+	if voted == 0 || lock.Head.Size != origin.m.Size() || len(lock.Votes) != 1 {
+		t.Errorf("the lock moved from %d to %d entries with %d votes, want to %d with only the first vote",
+			voted, lock.Head.Size, len(lock.Votes), origin.m.Size())
 	}
 }
 

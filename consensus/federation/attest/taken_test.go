@@ -6,7 +6,6 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
 // TestLockOnALaterSealDoesNotStopVotes: a Byzantine region reports the second uncertified checkpoint of an honest
@@ -18,10 +17,9 @@ func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	origin.sealed(w, 1)
 	second, err := fsm.Query(origin.nodes[0].m, (*fsm.View).LastSeal)
 	w.check(err)
-	note, err := checkpoint.Sign(second.Checkpoint(), w.fed.LogKeys["a"])
-	w.check(err)
+	moves := []fsm.LockMove{{Origin: "a", To: fsm.HeadOf(second.Checkpoint())}}
 	for _, z := range w.regions {
-		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, [][]byte{note}))
+		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, moves))
 	}
 
 	w.followAndVote("a", 1000)

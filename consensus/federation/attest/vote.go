@@ -5,14 +5,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-
-	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed
@@ -54,14 +52,6 @@ func (r *region) votedSize() int64 {
 	return r.votes[len(r.votes)-1].Size
 }
 
-// takenSize returns the size of the largest lock that was taken over from other regions, or 0.
-func (r *region) takenSize() (size int64) {
-	for i := range r.taken {
-		size = max(size, r.taken[i].Size)
-	}
-	return size
-}
-
 func (r *region) knows(n signed) bool {
 	same := func(o signed) bool { return o.Checkpoint == n.Checkpoint }
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.notes, same)
@@ -82,11 +72,10 @@ func (r *region) dropSettled() {
 	floor := max(r.votedSize(), r.certified.Size)
 	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= floor })
 	r.notes = r.notes[:min(len(r.notes), NotesMax)]
-	for size := range r.lines {
-		if size <= r.certified.Size || size < r.votes[0].Size {
-			delete(r.lines, size)
-		}
-	}
+	maps.DeleteFunc(r.lines, func(cosigned checkpoint.Checkpoint, _ []byte) bool {
+		isVote := func(vote signed) bool { return vote.Checkpoint == cosigned }
+		return cosigned.Size <= r.certified.Size || !slices.ContainsFunc(r.votes, isVote)
+	})
 }
 
 // examine looks for contradicting checkpoints, then for one to vote for.
@@ -109,7 +98,8 @@ func (m *Machine) vote(r *region) error {
 		m.recordEvidence(r)
 		return nil
 	}
-	if r.self || m.own.needsKeys {
+	frozen := r.frozenUnder == m.cfg.Document.Version
+	if r.self || m.own.needsKeys || frozen {
 		return nil
 	}
 
@@ -155,12 +145,17 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 		return err
 	}
 
-	// The region does not sign what it sealed under an earlier document any more.
-	leastSize := max(r.votedSize()+1, r.certified.Size+1, r.takenSize())
-	number, err := v.SealUnder(m.cfg.Document.Version, leastSize)
-	if errors.Is(err, fsm.ErrPruned) {
-		number, err = m.skipCertified(r, v, leastSize)
+	// After state sync, the mirror can have a later certificate than this machine has received, and no earlier seal.
+	certified, err := v.CertifiedSize()
+	if err != nil {
+		return err
 	}
+	certified = max(certified, r.certified.Size)
+	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= certified })
+
+	// The region does not sign what it sealed under an earlier document any more.
+	leastSize := max(r.votedSize()+1, certified+1, r.lock.Size)
+	number, err := v.SealUnder(m.cfg.Document.Version, leastSize)
 	if err != nil {
 		return err
 	}
@@ -173,33 +168,59 @@ func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	}
 
 	r.wants = seal != nil
+	if len(r.notes) == 0 {
+		return m.advanceLock(r, v)
+	}
 	return m.voteOnNotes(r, v, seal, executed)
 }
 
-// skipCertified drops the checkpoints that the mirror's certificate covers, and returns the next seal to vote for.
-// After state sync, the mirror can have a newer certificate than this machine has received, and no earlier seal.
-func (m *Machine) skipCertified(r *region, mirror *fsm.View, leastSize int64) (number int64, err error) {
-	certified, err := mirror.CertifiedSize()
-	if err != nil {
-		return 0, err
+// advanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That happens
+// if the quorum is always faster than this region, which then never votes. Hashes are kept far longer than the horizon,
+// so the proof is still available.
+func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
+	old := origin.lock.Size > 0 && origin.lock.Size < mirror.Horizon()
+	if !old || origin.advanced.pending(1, m.now) {
+		return nil
 	}
 
-	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= certified })
-	return mirror.SealUnder(m.cfg.Document.Version, max(leastSize, certified+1))
+	seal, _, err := mirror.NewestCertificate()
+	if err != nil || seal == nil || seal.Size <= origin.lock.Size {
+		return err
+	}
+
+	move := fsm.LockMove{Origin: origin.name, To: fsm.HeadOf(seal.Checkpoint())}
+	move.Proof, err = mirror.ProveConsistent(origin.lock, move.To)
+	if fsm.IsUnproven(err) {
+		return nil // the next checkpoint is refused for the same reason, with an alarm
+	}
+	if err != nil {
+		return err
+	}
+
+	origin.advanced = proposal{move.To.Size, m.now}
+	m.emit(Propose{
+		Command:   fsm.EncodeAdvanceLock(m.cfg.Document.Version, move),
+		Statement: fsm.StatedAdvance,
+		Origin:    origin.name,
+		Size:      move.To.Size,
+	})
+	return nil
 }
 
 // voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
 // that matches seal. seal is the next one to vote for, or nil if the mirror has none. executed is the mirror's size.
 func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *fsm.Seal, executed int64) error {
-	takenSize := origin.takenSize()
 	for len(origin.notes) > 0 {
 		note := origin.notes[0]
 		switch {
-		case note.Size < takenSize:
+		case note.Size < origin.lock.Size:
 			// Skip it. Otherwise a Byzantine region could stop the votes for an honest origin by reporting its second
-			// uncertified checkpoint.
-			const detail = "other regions are bound to a larger checkpoint"
-			if err := m.refuse(origin, &note.Checkpoint, certificate.RefusedNotExtending, detail); err != nil {
+			// uncertified checkpoint. The origin is at fault only if the checkpoint is of another ledger.
+			is, err := verdictOn(mirror, &note.Checkpoint)
+			if err == nil && is == differs {
+				err = m.refuse(origin, &note.Checkpoint, certificate.RefusedNotExtending, notExtending)
+			}
+			if err != nil {
 				return err
 			}
 			origin.notes = origin.notes[1:]
@@ -232,6 +253,8 @@ func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *fsm.Seal, 
 // size.
 const refusedUnsealed = "unsealed"
 
+const notExtending = "it does not extend this region's lock"
+
 // proposeVote proposes a vote for a checkpoint that re-execution confirmed, unless [fsm.Machine] would refuse it.
 func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) error {
 	code, detail, err := origin.objection(mirror, next)
@@ -247,15 +270,15 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return nil
 	}
 
-	command, err := m.encodeVote(origin, mirror, next)
-	if err != nil || command == nil {
+	proof, err := mirror.ProveConsistent(origin.lock, fsm.HeadOf(&next.Checkpoint))
+	if err != nil {
 		return err
 	}
 
 	origin.votedUntil = max(origin.votedUntil, m.now) + VoteMillis
 	origin.voted = proposal{next.Size, m.now}
 	m.emit(Propose{
-		Command:   command,
+		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof),
 		Statement: fsm.StatedVote,
 		Origin:    origin.name,
 		Size:      next.Size,
@@ -264,91 +287,30 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 	return nil
 }
 
-// objection returns why this region must not vote for a checkpoint of the mirror's ledger, or no code.
+// objection returns why this region must not vote for a checkpoint of the mirror's ledger, or no code. What the mirror
+// cannot prove counts as a contradiction.
 func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, err error) {
-	if r.certified.Size > 0 {
-		if other, err := otherRoot(mirror, &r.certified); err != nil || other {
-			return certificate.RefusedNotExtending, "it does not extend the attested checkpoint", err
-		}
+	switch err := mirror.Contains(r.lock); {
+	case errors.Is(err, fsm.ErrPruned):
+		return certificate.RefusedUnproven, "this region's lock is older than the ledger's hashes; " +
+			"its operators must confirm a checkpoint with `bizra region lock`", nil
+	case fsm.IsUnproven(err):
+		return certificate.RefusedNotExtending, notExtending, nil
+	case err != nil:
+		return "", "", err
 	}
 
-	if r.votedSize() > 0 {
-		last := &r.votes[len(r.votes)-1].Checkpoint
-		if other, err := otherRoot(mirror, last); err != nil || other {
-			return certificate.RefusedNotExtending, "it does not extend the checkpoint that this region voted for", err
-		}
-		if next.TimeMillis < last.TimeMillis {
-			const detail = "its log time is before that of the checkpoint that this region voted for"
-			return certificate.RefusedTime, detail, nil
-		}
+	switch err := mirror.Contains(fsm.HeadOf(&r.certified)); {
+	case fsm.IsUnproven(err):
+		return certificate.RefusedNotExtending, "it does not extend the attested checkpoint", nil
+	case err != nil:
+		return "", "", err
 	}
 
-	for i := range r.taken {
-		if other, err := otherRoot(mirror, &r.taken[i].Checkpoint); err != nil || other {
-			const detail = "it does not extend a checkpoint that another region is bound to"
-			return certificate.RefusedNotExtending, detail, err
-		}
+	if len(r.votes) > 0 && next.TimeMillis < r.votes[len(r.votes)-1].TimeMillis {
+		return certificate.RefusedTime, "its log time is before that of the checkpoint that this region voted for", nil
 	}
 	return "", "", nil
-}
-
-// encodeVote returns the command of a vote, with proofs that the checkpoint extends the region's locks. It returns nil
-// if the checkpoint needs no vote.
-func (m *Machine) encodeVote(origin *region, mirror *fsm.View, next signed) ([]byte, error) {
-	command, err := m.encodeVoteOver(signed{}, origin, mirror.Ledger(), next)
-	if !errors.Is(err, fsm.ErrPruned) {
-		return command, err
-	}
-
-	// The region was away, or slower than the quorum, for longer than hashes are kept. A mirror lacks only hashes that
-	// its certificate covers, so the certificate can replace those locks.
-	seal, note, err := mirror.NewestCertificate()
-	if err != nil || seal == nil || next.Size <= seal.Size {
-		return nil, err
-	}
-	return m.encodeVoteOver(signed{fsm.CertifiedNote(note), *seal.Checkpoint()}, origin, mirror.Ledger(), next)
-}
-
-// encodeVoteOver makes the proofs for [fsm.EncodeVoteOver]. If certified is zero, it replaces no lock.
-func (m *Machine) encodeVoteOver(certified signed, origin *region, mirror ledger.View, next signed) ([]byte, error) {
-	var failed error
-	proveFrom := func(size int64) tlog.TreeProof {
-		proof, err := mirror.ConsistencyProof(size, next.Size)
-		failed = cmp.Or(failed, err)
-		return proof
-	}
-
-	var proof tlog.TreeProof
-	if origin.votedSize() > certified.Size {
-		proof = proveFrom(origin.votedSize())
-	}
-
-	var taken []tlog.TreeProof
-	for i := range origin.taken {
-		if size := origin.taken[i].Size; certified.note == nil || size > certified.Size {
-			taken = append(taken, proveFrom(size))
-		}
-	}
-	if certified.note != nil {
-		taken = append(taken, proveFrom(certified.Size))
-	}
-
-	return fsm.EncodeVoteOver(certified.note, origin.name, m.cfg.Document.Version, next.note, proof, taken...), failed
-}
-
-func sameRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
-	// Another region chooses the size, so it must not make this goroutine wait for the archive.
-	root, err := v.Ledger().Local().Root(c.Size)
-	return err == nil && root == ledger.Hash(c.Root), err
-}
-
-// otherRoot reports whether a ledger is known to contradict a checkpoint. Where it is pruned, it contradicts none.
-func otherRoot(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
-	same, err := sameRoot(v, c)
-	if errors.Is(err, fsm.ErrPruned) {
-		return false, nil
-	}
-	return err == nil && !same, err
 }
 
 // refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
@@ -375,9 +337,24 @@ func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail strin
 	r.refusedAt = m.now
 	r.refusal = m.encode(KindRefusal, data)
 
-	m.emit(Alarm{AlarmRefuses, r.name, fmt.Sprintf("size %d: %s: %s", c.Size, code, detail)})
+	kind := AlarmRefuses
+	if code == certificate.RefusedUnproven {
+		kind = AlarmUnproven
+	}
+
+	m.emit(Alarm{kind, r.name, fmt.Sprintf("size %d: %s: %s", c.Size, code, detail)})
 	m.publish(TopicVotes, r.name, r.refusal)
 	return nil
+}
+
+// appliedAdvance repeats a vote that was proposed meanwhile, because its proof began at the old lock.
+func (m *Machine) appliedAdvance(r *region) error {
+	if err := m.read(r.loadLock); err != nil {
+		return err
+	}
+
+	r.voted = proposal{}
+	return m.vote(r)
 }
 
 // appliedVote cosigns the checkpoint of an applied vote.
@@ -427,7 +404,7 @@ func (m *Machine) signLate() error {
 	for _, name := range m.names {
 		r := m.regions[name]
 		for _, n := range r.votes {
-			_, cosigned := r.lines[n.Size]
+			_, cosigned := r.lines[n.Checkpoint]
 			if cosigned || r.evidence != nil || n.Size <= r.certified.Size || !m.currentDocument(&n.Checkpoint) {
 				continue
 			}
@@ -443,7 +420,7 @@ func (m *Machine) signLate() error {
 // cosign cosigns a checkpoint that was voted for. While this node runs, it returns the same message for the same
 // checkpoint. It returns nil if the signature is not there yet.
 func (m *Machine) cosign(r *region, c checkpoint.Checkpoint) ([]byte, error) {
-	if line, ok := r.lines[c.Size]; ok {
+	if line, ok := r.lines[c]; ok {
 		return line, nil
 	}
 
@@ -457,6 +434,6 @@ func (m *Machine) cosign(r *region, c checkpoint.Checkpoint) ([]byte, error) {
 		return nil, fmt.Errorf("cosign a checkpoint of region %q: %w", r.name, err)
 	}
 
-	r.lines[c.Size] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
-	return r.lines[c.Size], nil
+	r.lines[c] = EncodeCosignature(m.cfg.Document.Version, m.cfg.Region, body, line)
+	return r.lines[c], nil
 }

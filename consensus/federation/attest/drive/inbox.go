@@ -129,6 +129,8 @@ func refusalReason(code string) string {
 	switch code {
 	case follow.RefusedTime:
 		return certificate.RefusedTime
+	case follow.RefusedUnproven:
+		return certificate.RefusedUnproven
 	case follow.RefusedSignature, follow.RefusedForm:
 		return certificate.RefusedEntry
 	default:

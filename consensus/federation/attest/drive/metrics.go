@@ -33,6 +33,7 @@ func newMetrics(registry prometheus.Registerer, status func() attest.MachineStat
 
 	for _, kind := range []attest.AlarmKind{
 		attest.AlarmEvidence, attest.AlarmCertificate, attest.AlarmForked, attest.AlarmRefused, attest.AlarmRefuses,
+		attest.AlarmUnproven,
 	} {
 		m.alarms.WithLabelValues(string(kind)) // so that it is reported as 0
 	}

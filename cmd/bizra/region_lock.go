@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+type regionLockOptions struct {
+	operatorOptions
+
+	checkpoint string
+	yes        bool
+}
+
+func newRegionLockCommand() *cobra.Command {
+	opts := &regionLockOptions{}
+	cmd := &cobra.Command{
+		Use:   "lock REGION [--confirm SIZE:ROOT]",
+		Short: "Show the lock on another region, or confirm a checkpoint",
+		Args:  takes("another region"),
+		Long: `lock shows this region's lock on another region, and the latest certificate of that region. This region
+cosigns only ledgers that provably extend its lock.
+
+The proof needs old hashes, which nodes keep for about a year. If this region was offline for longer, it cosigns nothing
+until its operators confirm a checkpoint with --confirm. That replaces the lock without a proof.
+
+Never take the checkpoint from REGION itself or from your own nodes. Ask the operators of the other regions to run this
+command, and confirm a certificate that they report under the federation's latest document. If you confirm a false
+checkpoint, your region counts as faulty.`,
+		Example: `  bizra region lock eu
+  bizra region lock eu --confirm 81920:9f2c…`,
+		RunE: opts.run,
+	}
+
+	opts.addNodeFlag(cmd)
+	opts.addChangeFlags(cmd)
+	cmd.Flags().StringVar(&opts.checkpoint, "confirm", "", "`SIZE:ROOT` of a certificate that replaces the lock")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "confirm without asking")
+	return cmd
+}
+
+func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
+	checkpoint, err := fsm.ParseTreeHead(opts.checkpoint)
+	if err != nil {
+		return usagef("--confirm: %w", err)
+	}
+	if cmd.Flags().Changed("confirm") && checkpoint.Size == 0 {
+		return usagef("--confirm is empty: give SIZE:ROOT of a certificate")
+	}
+
+	region, err := opts.dial(cmd)
+	if err != nil {
+		return err
+	}
+	defer region.Close()
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if status.Role == wire.RoleMember {
+		return errors.New("only voters know the region's locks: name one with --node")
+	}
+
+	i := slices.IndexFunc(status.Regions, func(r client.RegionStatus) bool { return r.Region == args[0] })
+	if i < 0 {
+		return usagef("%q is not another region of this federation: `bizra status` lists them", args[0])
+	}
+
+	origin := &status.Regions[i]
+	if checkpoint.Size > 0 {
+		return opts.confirmCheckpoint(cmd, region, origin, checkpoint)
+	}
+
+	certificate := "none known"
+	if origin.Certificate != "" {
+		certificate = fmt.Sprintf("%s, under version %d of the federation document",
+			origin.Certificate, origin.CertificateVersion)
+	}
+	return showf(cmd, origin, "lock         %s\ncertificate  %s\n", cmp.Or(origin.Lock, "none"), certificate)
+}
+
+// confirmCheckpoint asks the user, and then submits region.confirm.
+func (opts *regionLockOptions) confirmCheckpoint(
+	cmd *cobra.Command, region *client.Client, origin *client.RegionStatus, checkpoint fsm.TreeHead,
+) error {
+	lock, err := fsm.ParseTreeHead(origin.Lock)
+	if err != nil {
+		return fmt.Errorf("read the lock: %w", err)
+	}
+
+	// A confirmation also ends a handover, so a pending region needs one even if its lock stays the same.
+	if lock == checkpoint && !origin.Pending {
+		return showf(cmd, origin, "the lock on region %s is already %s\n", origin.Region, lock)
+	}
+
+	if checkpoint.Size <= lock.Size && checkpoint != lock {
+		note(cmd, "WARNING: this region is locked on %d entries, and the checkpoint does not extend them. "+
+			"Continue only if region %s has lost them and no region has a certificate for them.",
+			lock.Size, origin.Region)
+	}
+	if !opts.yes {
+		question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
+			"certified with this root?", checkpoint.Size, origin.Region)
+		if yes, err := confirm(cmd, question, false); !yes {
+			return cmp.Or(err, errors.New("nothing changed"))
+		}
+	}
+
+	policy, err := region.Policy(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return opts.asOperator(cmd, region, operate.ConfirmCheckpoint(policy, origin, checkpoint),
+		"the lock on region %s is now at %d entries", origin.Region, checkpoint.Size)
+}

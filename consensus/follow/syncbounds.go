@@ -1,0 +1,88 @@
+package follow
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
+var ErrContradicted = errors.New("the region's snapshot contradicts what this node has")
+
+// errLockUnproven means that a snapshot cannot be compared with the lock on its region. Either this region was offline
+// for longer than hashes are kept, or the other one hides that it has rewritten its ledger.
+var errLockUnproven = errors.New("its snapshot cannot be compared with this region's lock")
+
+// bounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
+type bounds struct {
+	region string
+	lock   fsm.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
+	held   fsm.TreeHead // the certified or cosigned part of the present replica
+}
+
+func (f *Follower) bounds() (b bounds, err error) {
+	b.region = f.cfg.Region
+	if f.cfg.lock != nil {
+		if b.lock, err = f.cfg.lock(); err != nil {
+			return b, err
+		}
+	}
+
+	b.held, err = fsm.Query(f.cfg.Replica, f.cfg.bound)
+	return b, err
+}
+
+// ownCertificate returns what a replica of this node's region is bound to: its latest certified checkpoint.
+func ownCertificate(v *fsm.View) (fsm.TreeHead, error) {
+	seal, _, err := v.NewestCertificate()
+	if err != nil || seal == nil {
+		return fsm.TreeHead{}, err
+	}
+	return fsm.HeadOf(seal.Checkpoint()), nil
+}
+
+// firstHash returns the index from which an import needs hashes to be compared with the bounds, at most wanted.
+func (b bounds) firstHash(wanted int64) int64 {
+	for _, head := range []fsm.TreeHead{b.lock, b.held} {
+		if head.Size > 0 {
+			wanted = min(wanted, head.Size-1)
+		}
+	}
+	return wanted
+}
+
+// reachesLock reports whether a ledger whose hashes begin at an index can be compared with the lock.
+func (b bounds) reachesLock(firstHash int64) bool {
+	return b.lock.Size == 0 || firstHash <= b.lock.Size
+}
+
+func (b bounds) unproven() error {
+	return fmt.Errorf("%w, because no peer offers the hashes of entry %d; if this region was offline for months, "+
+		"see `bizra region lock %s`", errLockUnproven, b.lock.Size, b.region)
+}
+
+// check compares an imported ledger with the bounds. It returns [ErrContradicted] if it has another root, and
+// [errLockUnproven] if it lacks the hashes of the lock.
+//
+// A snapshot is usually older than the lock. It may enter the mirror then, because each vote and each handover needs a
+// proof from the lock, and so waits until the mirror has reached it.
+func (b bounds) check(imported *fsm.View) (proved bool, err error) {
+	lockErr := imported.Contains(b.lock)
+	if errors.Is(lockErr, fsm.ErrPruned) {
+		return false, b.unproven()
+	}
+
+	// The old store is set aside, and nothing is signed because of it. So it need not be comparable.
+	heldErr := imported.Contains(b.held)
+	for _, err := range []error{lockErr, heldErr} {
+		switch {
+		case errors.Is(err, fsm.ErrOtherRoot):
+			return false, fmt.Errorf("%w: %w, which was attested or voted for", ErrContradicted, err)
+		case err != nil && !fsm.IsUnproven(err):
+			return false, err
+		}
+	}
+	return heldErr == nil || errors.Is(heldErr, ledger.ErrOutOfRange), nil
+}
