@@ -72,7 +72,7 @@ images) ## Build the images, scan them with Grype, and fail on a critical vulner
 	scan() { bin/grype "docker:localhost/$1:latest" --fail-on critical; }
 	each scan bizra bizra-sim bizra-lake
 	;;
-model) ## Check the model of attestation (needs spin and a C compiler); FLAGS=two-byzantine for one case
+model) ## Check the model of locks (needs spin and a C compiler); FLAGS=two-byzantine for one case
 	test/tools/model.sh "$@"
 	;;
 inference) ## Audit answers of a real model: honest providers pass; 4-bit weights, another model and edits are caught (needs llama.cpp or micromamba, and Python)

@@ -1,142 +1,147 @@
 #!/usr/bin/env bash
-# Checks the model of attestation (docs/design/model) with spin, and prints the result of each case.
-# Fails if a result differs from docs/design/model/README.md.
-# usage: test/tools/model.sh [CASE...]     names of cases; the default is all
+# Checks the model of locks (docs/design/model) with Spin, and prints the result of each case.
+# Fails if a result is not the expected one, or if a search is incomplete.
+# usage: test/tools/model.sh [CASE...]     the default is all cases; a named case also prints its counterexample
 #
-# Needs spin and gcc; installs nothing. MODEL_MEMORY_MB limits the memory of one search.
+# Needs spin and gcc; installs nothing. MODEL_MEMORY_MB and MODEL_CPU_SECONDS limit one search.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 memory_mb=${MODEL_MEMORY_MB:-2048}
+cpu_seconds=${MODEL_CPU_SECONDS:-300}
 
-for program in spin gcc python3; do
+for program in spin gcc; do
 	if ! command -v "$program" >/dev/null; then
-		echo "model: $program is missing: apt-get install spin gcc libc6-dev python3" >&2
+		echo "model: $program is missing: apt-get install spin gcc libc6-dev" >&2
 		exit 1
 	fi
 done
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cp docs/design/model/attest.pml "$work"
 
 wanted=("$@")
-ran=0
+ran=()
 failed=()
 
-# search DIRECTORY HOW SETTINGS: makes the checker for these settings and runs it.
-search() {
-	local dir=$1 how=$2 settings=$3 options=(-DSAFETY) arguments=(-m100000)
-	case $how in
-	exhaustive) ;;
-	shortest) options+=(-DBFS) ;;                  # breadth first: the shortest counterexample
-	shallow) options+=(-DREACH) arguments=(-m30) ;; # depth first, at most 30 steps deep
-	fair) options=() arguments+=(-a -f) ;;         # the formula, under weak fairness
-	esac
-	mkdir "$dir"
-	cp "$work/attest.pml" "$dir"
-	# Settings and options are lists of words.
-	# shellcheck disable=SC2086
-	(cd "$dir" && spin -a $settings attest.pml >spin.txt &&
-		gcc -O2 -w -DMEMLIM="$memory_mb" "${options[@]}" -o pan pan.c &&
-		./pan "${arguments[@]}" >pan.txt 2>&1) || true
-}
+# search DIRECTORY DEFINE...: builds and runs the verifier. Writes log.txt, and trace.txt if it finds a counterexample.
+search() (
+	cp docs/design/model/locks.pml "$1"
+	cd "$1"
+	shift
+	touch trace.txt
+	exec >log.txt 2>&1
+	ulimit -t "$cpu_seconds"
 
-# number FILE PATTERN: prints the first number that the regular expression captures.
-number() { sed -nE "s/$2/\1/p" "$1" | head -n 1; }
+	# Every step reads shared state, so partial order reduction would only cost time.
+	spin -a "$@" locks.pml &&
+		gcc -O1 -w -DSAFETY -DNOREDUCE -DMEMLIM="$memory_mb" -o pan pan.c &&
+		./pan -n -w22
 
-# check NAME HOW EXPECTED SETTINGS
-#   EXPECTED  holds          the search is complete and found nothing
-#             contradicts    two certificates that contradict each other were found
-#             reached        the question's assertion failed: yes, it happens
-#             never          a run was found in which the formula never comes true
+	if [ -f locks.pml.trail ]; then
+		spin -t -T "$@" locks.pml | grep -E '^(v[0-9]|result):' | sed '/^result/q' >trace.txt
+	fi
+)
+
+# check NAME EXPECTED SETTING...
+#   EXPECTED  holds        the search is complete and found nothing
+#             fork         two certificates of one generation conflict
+#             false-keeps  a readmission keeps entries that conflict with a certificate
+#             rewrite      a certificate of the new generation does not extend keeps
+#             reached      the search found the state that REACH names
 check() {
-	local name=$1 how=$2 expected=$3 settings=$4
+	local name=$1 expected=$2
+	shift 2
 	if [ "${#wanted[@]}" -gt 0 ] && [[ " ${wanted[*]} " != *" $name "* ]]; then
 		return
 	fi
-	ran=$((ran + 1))
-	local dir="$work/$name" from=$SECONDS found="no verdict" trace=""
-	search "$dir" "$how" "$settings"
-	local errors
-	touch "$dir/pan.txt"
-	errors=$(number "$dir/pan.txt" '.*errors: ([0-9]+).*')
-	if [ -f "$dir/attest.pml.trail" ]; then
-		# shellcheck disable=SC2086
-		trace=$(cd "$dir" && spin -t -T $settings attest.pml | grep -E '^region|START OF CYCLE' | sed 's/ *$//' || true)
-	fi
-	if [ "$errors" = 0 ] && ! grep -qE 'Search not completed|depth too small|MEMLIM|out of memory' "$dir/pan.txt"; then
+	ran+=("$name")
+
+	local dir="$work/$name" start=$SECONDS
+	mkdir "$dir"
+	search "$dir" "${@/#/-D}" || true
+
+	# A search that hit a limit has no result.
+	local found
+	found=$(sed -n 's/^result: //p' "$dir/trace.txt")
+	if grep -q 'errors: 0$' "$dir/log.txt" &&
+		! grep -qE 'Search not completed|depth too small|MEMLIM|out of memory' "$dir/log.txt"; then
 		found=holds
-	elif [ "${errors:-0}" -gt 0 ]; then
-		if grep -q 'acceptance cycle' "$dir/pan.txt"; then
-			found=never
-		elif grep -q contradicts <<<"$trace"; then
-			found=contradicts
-		elif grep -q 'assertion violated' "$dir/pan.txt"; then
-			found=reached
-		fi
 	fi
-	local verdict=ok
+
+	local states memory
+	states=$(sed -nE 's/ *([0-9.e+]+) states, stored.*/\1/p' "$dir/log.txt")
+	memory=$(sed -nE 's/ *([0-9]+)\.[0-9]+.total actual memory usage.*/\1/p' "$dir/log.txt")
+	printf '  %-24s %9s states %5s MiB %3d s  %s\n' \
+		"$name" "$states" "$memory" $((SECONDS - start)) "${found:-no result}"
+
 	if [ "$found" != "$expected" ]; then
-		verdict="WRONG: expected $expected"
 		failed+=("$name")
+		echo "    WRONG: expected $expected"
+		head -n 40 "$dir/log.txt" | cut -c 1-200 | sed 's/^/    /' || true
 	fi
-	printf '%-22s %-11s %9s states %6s deep %4s MiB %3d s  %-11s %s\n' "$name" "$how" \
-		"$(number "$dir/pan.txt" ' *([0-9.e+]+) states, stored.*')" \
-		"$(number "$dir/pan.txt" '.*depth reached ([0-9]+).*')" \
-		"$(number "$dir/pan.txt" ' *([0-9]+)\.[0-9]+.total actual memory usage.*')" \
-		$((SECONDS - from)) "$found" "$verdict"
-	if [ "$verdict" != ok ]; then
-		sed 's/^/    /' "$dir/spin.txt" "$dir/pan.txt" | head -n 40
+	if [ "$found" != "$expected" ] || [ "${#wanted[@]}" -gt 0 ]; then
+		sed 's/^/    /' "$dir/trace.txt"
 	fi
-	if [ -n "$trace" ] && { [ "$expected" = contradicts ] || [ "$verdict" != ok ]; }; then
-		sed 's/^/    /' <<<"$trace"
-	fi
-	rm -rf "$dir"
 }
 
-echo "P3, fewer than a third of the regions are Byzantine: every reachable state"
-check byzantine-origin exhaustive holds "-DORIGIN_LIES"
-check three-entries exhaustive holds "-DORIGIN_LIES -DDEPTH=3 -DONE_STEP"
-check byzantine-voter exhaustive holds "-DBYZANTINE_VOTERS=1 -DDEPTH=3"
-check two-byzantine-voters exhaustive holds "-DBYZANTINE_VOTERS=2 -DDEPTH=3"
+# heading TEXT: names the next group of cases, unless only some cases run.
+heading() {
+	if [ "${#wanted[@]}" -eq 0 ]; then
+		echo "$1"
+	fi
+}
 
-echo "P3, the origin and a voter lie: it must break"
-check two-byzantine shortest contradicts "-DORIGIN_LIES -DBYZANTINE_VOTERS=1"
+heading "The design: every reachable state"
+check one-version holds FIXED LEDGERS=7
+check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
+check join holds JOIN LEDGERS=5
+check join-leave holds JOIN_LEAVE
+check replace holds REPLACE LEDGERS=5
+check founder holds FOUNDER
+check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3
+check readmit holds READMISSION LEDGERS=7
+check readmit-join holds READMIT_JOIN
+check join-leave-readmit holds JOIN_LEAVE_READMIT
+check confirm-uncertified holds JOIN_LEAVE CONFIRM_UNCERTIFIED=A
+check confirm-readmitted holds READMISSION LEDGERS=5 CONFIRM_UNCERTIFIED=A+B+C
 
-echo "P3 with one Byzantine region and a rule switched off: it must break"
-check no-lock shortest contradicts "-DORIGIN_LIES -DNO_LOCK"
-check no-consistency shallow contradicts "-DORIGIN_LIES -DNO_CONSISTENCY"
-check no-identical shallow contradicts "-DORIGIN_LIES -DNO_IDENTICAL"
-check no-seal shortest contradicts "-DBYZANTINE_VOTERS=1 -DNO_SEAL"
-check small-quorum shortest contradicts "-DORIGIN_LIES -DSMALL_QUORUM"
-check over-uncertified shortest contradicts "-DORIGIN_LIES -DONE_STEP -DOVER_UNCERTIFIED"
-check over-smaller shortest contradicts "-DORIGIN_LIES -DONE_STEP -DOVER_SMALLER"
+heading "Earlier rules: each must fail"
+check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
+check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
+check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
+check no-own-report fork FOUNDER NO_OWN_REPORT
 
-echo "What the model must be able to do, or it shows nothing"
-check certified-1 shortest reached "-DORIGIN_LIES -DREACH_CERTIFIED=1"
-check certified-2 shortest reached "-DORIGIN_LIES -DREACH_CERTIFIED=2"
-check certified-honest shortest reached "-DBYZANTINE_VOTERS=1 -DREACH_CERTIFIED=2"
-check vote-lost shortest reached "-DORIGIN_LIES -DREACH_LOST"
-check vote-kept shortest reached "-DORIGIN_LIES -DREACH_KEPT"
-check fork-refused shortest reached "-DORIGIN_LIES -DREACH_REFUSED"
-check lock-replaced shallow reached "-DORIGIN_LIES -DREACH_REPLACED"
+heading "One rule or assumption removed: each must fail"
+check two-byzantine fork FIXED LIARS=O+A
+check small-quorum fork FIXED SMALL_QUORUM
+check sign-before-commit fork FIXED SIGN_BEFORE_COMMIT
+check no-consistency-proof fork FIXED LEDGERS=6 NO_CONSISTENCY_PROOF
+check no-reports fork JOIN_LEAVE NO_REPORTS
+check few-reports fork JOIN_LEAVE FEW_REPORTS
+check early-reports fork JOIN_LEAVE EARLY_REPORTS
+check no-completeness fork JOIN_LEAVE NO_COMPLETENESS
+check uncompared-reports fork JOIN_LEAVE UNCOMPARED_REPORTS
+check no-keeps-proof false-keeps READMISSION NO_KEEPS_PROOF
+check no-freeze false-keeps READMISSION NO_FREEZE
+check prepare-while-pending false-keeps JOIN_LEAVE_READMIT PREPARE_WHILE_PENDING
+check confirm-smaller fork FIXED LEDGERS=5 CONFIRM_SMALLER
+check confirm-too-early fork JOIN_LEAVE CONFIRM_UNCERTIFIED=A IGNORE_EARLIER_VERSIONS
 
-echo "An honest origin's seals are certified once the faults end"
-check one-silent fair holds "-DSILENT_VOTERS=1 -DFAULTS=2"
-check two-silent fair never "-DSILENT_VOTERS=2 -DFAULTS=2"
+heading "What the model must be able to do"
+check founder-certifies reached FOUNDER REACH=REACH_CERTIFIED
+check readmitted-certifies reached JOIN_LEAVE_READMIT REACH=REACH_CERTIFIED
+check away-catches-up reached JOIN_LEAVE REACH=REACH_AWAY
+check confirm-leaves-fork reached FIXED REACH=REACH_CONFIRMED
+check readmit-drops-tail reached READMISSION LEDGERS=5 REACH=REACH_DROPPED
 
-if [ "${#wanted[@]}" -eq 0 ] || [[ " ${wanted[*]} " == *" members "* ]]; then
-	echo "Regions join, leave and are replaced: a random search"
-	ran=$((ran + 1))
-	python3 docs/design/model/members.py || failed+=("members")
-fi
-
-if [ "$ran" -eq 0 ]; then
-	echo "model: no case has that name, so nothing was shown" >&2
-	exit 1
-fi
+for name in "$@"; do
+	if [[ " ${ran[*]:-} " != *" $name "* ]]; then
+		echo "model: there is no case named $name; docs/design/model/README.md lists the cases" >&2
+		exit 1
+	fi
+done
 if [ "${#failed[@]}" -gt 0 ]; then
-	echo "model: ${#failed[@]} of $ran cases did not end as expected: ${failed[*]}" >&2
+	echo "model: ${#failed[@]} of ${#ran[@]} cases did not end as expected: ${failed[*]}" >&2
 	exit 1
 fi
-echo "model: all $ran cases ended as expected"
+echo "model: all ${#ran[@]} cases ended as expected"
