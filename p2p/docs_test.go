@@ -82,6 +82,7 @@ func limitsTable() string {
 			fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax),
 		},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
+		{"further streams of one protocol that are reserved for each voter of another region", ForeignStreamsReserved},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
 		{"time until an open stream ends after its peer lost access", stream.RecheckInterval},
 		{

@@ -17,14 +17,14 @@ type Histories interface {
 	// Shown is called with a peer's summary, and the region that the peer claims.
 	Shown(by peer.ID, region string, summary []byte)
 	// Mentioned is called when a peer names a voter that this node does not know.
-	Mentioned(voter peer.ID, region string, addresses []string)
+	Mentioned(by, voter peer.ID, region string, addresses []string)
 }
 
 type noHistories struct{}
 
-func (noHistories) Summary() []byte                     { return nil }
-func (noHistories) Shown(peer.ID, string, []byte)       {}
-func (noHistories) Mentioned(peer.ID, string, []string) {}
+func (noHistories) Summary() []byte                              { return nil }
+func (noHistories) Shown(peer.ID, string, []byte)                {}
+func (noHistories) Mentioned(peer.ID, peer.ID, string, []string) {}
 
 // VoterChanges is the verified result of a region's history of voters.
 type VoterChanges struct {
@@ -89,10 +89,13 @@ func (l *Directory) add(region string, changes VoterChanges, own bool) {
 		}
 	}
 
-	for id, addresses := range changes.Voters {
+	for _, id := range slices.Sorted(maps.Keys(changes.Voters)) {
 		v := l.later[id]
-		v.Addresses = append(v.Addresses, addresses...)
+		v.Addresses = append(v.Addresses, changes.Voters[id]...)
 		if !own {
+			l.voters[region] = withVoter(l.voters[region], id)
+		}
+		if !own && slices.Contains(l.voters[region], id) {
 			v.Regions = append(v.Regions, region)
 		}
 		l.later[id] = v
@@ -101,6 +104,17 @@ func (l *Directory) add(region string, changes VoterChanges, own bool) {
 	if own {
 		l.own = changes
 	}
+}
+
+// withVoter adds a voter to the sorted voters of another region, unless the region has [federation.VotersMax] already.
+// Every voter that the document does not list gets its role here, because each voter has a share of this node's
+// streams and connections. The argument is not changed.
+func withVoter(voters []peer.ID, id peer.ID) []peer.ID {
+	at, listed := slices.BinarySearch(voters, id)
+	if listed || len(voters) >= federation.VotersMax {
+		return voters
+	}
+	return slices.Insert(slices.Clone(voters), at, id)
 }
 
 // laterVoters returns the voters according to the histories. The directory may be nil.
@@ -145,11 +159,11 @@ func (k *PeerManager) lostVoters() []peer.ID {
 }
 
 // checkMentioned reports a record that calls a peer a voter, although this node does not know it as one.
-func (k *PeerManager) checkMentioned(id peer.ID, r *PeerRecord) {
+func (k *PeerManager) checkMentioned(by, id peer.ID, r *PeerRecord) {
 	if r.Role != Voter.String() && r.Role != Foreign.String() {
 		return
 	}
 	if !k.access.retired(id) {
-		k.cfg.Histories.Mentioned(id, r.Region, usable(r.Addresses, nil))
+		k.cfg.Histories.Mentioned(by, id, r.Region, usable(r.Addresses, nil))
 	}
 }

@@ -203,18 +203,28 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		StreamsOutbound: limit(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8),
 	}
 
-	// Every connected node keeps a gossip stream in each direction. By default, a protocol gets only some hundreds.
-	gossip := rcmgr.ResourceLimits{
+	// Every connected node keeps a gossip stream in each direction, and each voter of another region has reserved
+	// streams for entries. By default, a protocol gets only some hundreds.
+	lasting := rcmgr.ResourceLimits{
 		Streams:         limit(2 * limits.conns),
 		StreamsInbound:  limit(limits.conns),
 		StreamsOutbound: limit(limits.conns),
 	}
 
+	// A stream is transient until it names its protocol. By default, there is room for fewer such streams than one
+	// peer may open, so a silent peer could keep all others out.
+	transient := rcmgr.ResourceLimits{
+		Streams:         total.Streams,
+		StreamsInbound:  total.StreamsInbound,
+		StreamsOutbound: total.StreamsOutbound,
+	}
+
 	concrete := rcmgr.PartialLimitConfig{
 		System:              total,
 		AllowlistedSystem:   total,
+		Transient:           transient,
 		PeerDefault:         perPeer,
-		Protocol:            map[protocol.ID]rcmgr.ResourceLimits{ProtocolGossip: gossip},
+		Protocol:            map[protocol.ID]rcmgr.ResourceLimits{ProtocolGossip: lasting, ProtocolEntries: lasting},
 		ProtocolPeerDefault: perProtocolPeer,
 	}.Build(defaults.Scale(limits.memory, limits.files))
 

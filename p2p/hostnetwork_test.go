@@ -33,7 +33,7 @@ func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 		t.Fatal("it knew where the leader is")
 	}
 
-	k.Learn([]PeerRecord{{ID: []byte(leader.ID()), Region: "a", Addresses: OwnAddresses(leader)}})
+	k.Learn("", []PeerRecord{{ID: []byte(leader.ID()), Region: "a", Addresses: OwnAddresses(leader)}})
 	k.mu.Lock()
 	k.currentTargets(time.Now())
 	k.mu.Unlock()

@@ -105,7 +105,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			noLeaks(t)
 			fed := fsmtest.New(2, 3)
 			r := newRegion(t, "a", fed, listen)
-			r.keepers[0].Learn([]PeerRecord{
+			r.keepers[0].Learn("", []PeerRecord{
 				{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])},
 			})
 			var silent atomic.Int32

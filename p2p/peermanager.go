@@ -204,7 +204,7 @@ func (k *PeerManager) setBootstrap(addresses []string) error {
 
 // Learn stores addresses that another node sent. It ignores peers that are not nodes of the region that the record
 // names: by the document, by Raft's configuration, or by a ledger.
-func (k *PeerManager) Learn(records []PeerRecord) {
+func (k *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
 		if err != nil || id == k.network.self() {
@@ -218,7 +218,7 @@ func (k *PeerManager) Learn(records []PeerRecord) {
 		}
 
 		if place := k.access.Place(id); place.Role < Foreign || !place.Of(r.Region) {
-			k.checkMentioned(id, &r)
+			k.checkMentioned(from, id, &r)
 			continue
 		}
 		if k.book.Learn(id, r.Addresses) {
@@ -509,7 +509,7 @@ func (k *PeerManager) exchange(id peer.ID) error {
 		}
 	}
 
-	k.Learn(others)
+	k.Learn(id, others)
 	refusal := printable(truncate(response.Refusal, reasonBytesMax))
 	role := k.access.Role(id)
 	if role == Voter {

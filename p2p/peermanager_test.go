@@ -190,13 +190,13 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 		"itself":      {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
 		"no identity": {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
 	} {
-		k.Learn([]PeerRecord{r})
+		k.Learn("", []PeerRecord{r})
 		if got := k.book.Peers(); len(got) != 0 {
 			t.Errorf("%s was remembered", name)
 		}
 	}
 
-	k.Learn([]PeerRecord{
+	k.Learn("", []PeerRecord{
 		{ID: []byte(member), Region: "a", Role: "member", Addresses: where},
 	})
 	if got := k.book.Peers(); len(got) != 1 {
@@ -289,7 +289,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 		}
 
 		// New addresses are tried at once.
-		k.Learn([]PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
+		k.Learn("", []PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		elapse(time.Second)
 		if n := len(w.dialed(other)); n <= len(dials) {
 			t.Errorf("%d dials after news, want %d", n, len(dials)+1)
@@ -561,7 +561,7 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 				})
 			}
 
-			k.Learn(records)
+			k.Learn("", records)
 		}
 
 		tell()

@@ -13,7 +13,7 @@ import (
 type Directory struct {
 	document *federation.Document
 	roles    map[peer.ID]listedPeer
-	voters   map[string][]peer.ID // by region, sorted
+	voters   map[string][]peer.ID // by region, sorted; of other regions, also those of their histories
 
 	// From the histories of voters; empty in a shared directory.
 	later   map[peer.ID]ForeignVoter // voters; those of this node's region have only addresses
@@ -47,6 +47,14 @@ func NewDirectory(d *federation.Document) *Directory {
 	return directory
 }
 
+// votersOf returns the voters of a region. The directory may be nil.
+func (l *Directory) votersOf(region string) []peer.ID {
+	if l == nil {
+		return nil
+	}
+	return l.voters[region]
+}
+
 // retiredBy reports whether a region has retired the peer's key. The directory may be nil.
 func (l *Directory) retiredBy(p peer.ID, region string) bool {
 	return l != nil && slices.Contains(l.retired[p], region)
@@ -58,23 +66,52 @@ func (a *Access) retired(p peer.ID) bool {
 	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Stranger
 }
 
-// claims returns the other regions whose histories or ledgers list the peer as a voter, except those that have retired
-// it. A mirror that is behind, or that a thief has forged, may still list a retired key. The caller must not change the
+// claims returns the other regions whose histories or ledgers make the peer a voter. The caller must not change the
 // result.
 func (a *Access) claims(p peer.ID) []string {
-	mirrored := a.cfg.Foreign()[p].Regions
-	l := a.listed.Load()
-	if l.laterVoters() == nil {
-		return mirrored
-	}
+	directory := a.listed.Load()
+	regions := directory.laterVoters()[p].Regions
+	mirrored := a.cfg.Foreign()
+	for _, region := range mirrored[p].Regions {
+		if slices.Contains(regions, region) {
+			continue
+		}
 
-	regions := l.later[p].Regions
-	for _, region := range mirrored {
-		if !slices.Contains(regions, region) && !l.retiredBy(p, region) {
+		// A mirror rarely lists other voters than the directory, so it is rarely searched.
+		known := slices.Contains(directory.votersOf(region), p)
+		if known || slices.Contains(directory.withMirrored(mirrored, region)[region], p) {
 			regions = append(slices.Clip(regions), region)
 		}
 	}
 	return regions
+}
+
+// withMirrored returns the voters of other regions, sorted. Those that only a mirror lists get the places that the
+// document and the history leave free. A mirror that is behind, or that a thief has forged, may still list a retired
+// key. The directory may be nil. The caller must not change the lists.
+func (l *Directory) withMirrored(mirrored map[peer.ID]ForeignVoter, regions ...string) map[string][]peer.ID {
+	voters := make(map[string][]peer.ID, len(regions))
+	for _, region := range regions {
+		voters[region] = l.votersOf(region)
+	}
+
+	extra := map[string][]peer.ID{}
+	for id, voter := range mirrored {
+		for _, region := range voter.Regions {
+			known, asked := voters[region]
+			if asked && !slices.Contains(known, id) && !l.retiredBy(id, region) {
+				extra[region] = append(extra[region], id)
+			}
+		}
+	}
+
+	for region, ids := range extra {
+		slices.Sort(ids) // so that every call chooses the same ones
+		for _, id := range ids {
+			voters[region] = withVoter(voters[region], id)
+		}
+	}
+	return voters
 }
 
 // ownRegion caches the nodes of this region, together with the inputs that it was computed from.
@@ -198,41 +235,23 @@ func (a *Access) otherRegions() int {
 }
 
 // ForeignVoters returns the voters of another region according to the document, its history and its ledger, sorted.
+// There are at most [federation.VotersMax].
 func (a *Access) ForeignVoters(region string) []peer.ID { return a.votersOf(region)[region] }
 
 // votersOf returns the same as ForeignVoters for several regions. It reads the list of all ledgers' voters only once.
 func (a *Access) votersOf(regions ...string) map[string][]peer.ID {
-	voters := make(map[string][]peer.ID, len(regions))
 	directory := a.listed.Load()
-	for _, region := range regions {
-		if region == a.cfg.Region {
-			continue
-		}
-		voters[region] = nil
-		if directory != nil {
-			voters[region] = slices.Clone(directory.voters[region])
-		}
-	}
+	voters := directory.withMirrored(a.cfg.Foreign(), regions...)
+	delete(voters, a.cfg.Region)
 
-	a.addClaimed(voters, a.cfg.Foreign())
-	a.addClaimed(voters, directory.laterVoters())
-	for _, ids := range voters {
-		slices.Sort(ids)
+	// Another region can also list a node of this one, which keeps its role.
+	for region, ids := range voters {
+		voters[region] = slices.DeleteFunc(slices.Clone(ids), func(id peer.ID) bool {
+			inDocument := directory != nil && slices.Contains(directory.roles[id].regions, region)
+			return !inDocument && a.Role(id) != Foreign
+		})
 	}
 	return voters
-}
-
-// addClaimed adds voters to those of their regions that are in byRegion.
-func (a *Access) addClaimed(byRegion map[string][]peer.ID, claimed map[peer.ID]ForeignVoter) {
-	directory := a.listed.Load()
-	for id, v := range claimed {
-		for _, region := range v.Regions {
-			ids, asked := byRegion[region]
-			if asked && !slices.Contains(ids, id) && !directory.retiredBy(id, region) && a.Role(id) == Foreign {
-				byRegion[region] = append(ids, id)
-			}
-		}
-	}
 }
 
 // Foreign returns the voters of another region in the order in which this node should use them: connected ones first.

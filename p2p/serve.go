@@ -27,10 +27,9 @@ import (
 type Limits struct {
 	RequestBytesMax  int           // length of a request; 64 KiB
 	ResponseBytesMax int           // length of a response; 1 MiB
-	ConcurrentMax    int           // open streams; 256
+	ConcurrentMax    int           // open streams, besides those of [ForeignStreamsReserved]; 256
 	PerPeerMax       int           // open streams of one peer; 32
 	PerRegionMax     int           // open streams of one region; 0: unlimited
-	RoomForAll       bool          // a region gets a second stream only if one is left for each region without
 	Timeout          time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
 	PerPeerPerSecond float64       // rate of new streams from one peer; 0: unlimited
 	PerPeerBurst     int           // burst for PerPeerPerSecond; 10
@@ -53,6 +52,11 @@ func (l Limits) withDefaults() Limits {
 	l.RecheckInterval = cmp.Or(l.RecheckInterval, 5*time.Second)
 	return l
 }
+
+// ForeignStreamsReserved is how many streams of each protocol a voter of another region can open, however many others
+// are open. One follows a ledger, and one asks a question or replaces a broken stream. A region has at most
+// five voters, so the total is bounded too.
+const ForeignStreamsReserved = 2
 
 // Stats counts the streams opened to a [Server].
 type Stats struct {
@@ -81,6 +85,8 @@ type Server struct {
 	stats     Stats // without Open
 	closed    bool
 	streams   map[network.Stream]context.CancelFunc
+	shared    int                       // open streams that are not reserved
+	reserved  map[peer.ID]int           // open streams that are
 	perPeer   map[peer.ID]int           // open streams
 	perRegion map[string]int            // open streams
 	clientsAt map[string]int            // open streams of clients, by address
@@ -116,6 +122,7 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 		ctx:       ctx,
 		cancel:    cancel,
 		streams:   make(map[network.Stream]context.CancelFunc),
+		reserved:  make(map[peer.ID]int),
 		perPeer:   make(map[peer.ID]int),
 		perRegion: make(map[string]int),
 		rates:     make(map[peer.ID]*rate.Limiter),
@@ -209,10 +216,11 @@ func (srv *Server) recoverPanic(s network.Stream) {
 
 // opener is the peer that has opened a stream, with all that the stream counts against.
 type opener struct {
-	id      peer.ID
-	role    Role
-	region  string
-	address string // only of a client on another machine
+	id       peer.ID
+	role     Role
+	region   string
+	address  string // only of a client on another machine
+	reserved bool   // the stream is one of [ForeignStreamsReserved]
 }
 
 // admit counts the stream and returns its context, or ok = false if a limit is reached.
@@ -232,6 +240,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	defer srv.mu.Unlock()
 
 	from.region = srv.chargedRegion(place)
+	from.reserved = from.role == Foreign && srv.reserved[id] < ForeignStreamsReserved
 	if srv.closed || !srv.hasRoom(from) {
 		return nil, nil, false
 	}
@@ -264,8 +273,10 @@ func (srv *Server) factor(from opener) int {
 
 // hasRoom reports whether the limits on open streams allow one more. The caller holds mu.
 func (srv *Server) hasRoom(from opener) bool {
-	free := srv.capacity(from.role) - len(srv.streams)
-	if free <= 0 || srv.perPeer[from.id] >= srv.limits.PerPeerMax*srv.factor(from) {
+	if !from.reserved && srv.shared >= srv.capacity(from.role) {
+		return false
+	}
+	if srv.perPeer[from.id] >= srv.limits.PerPeerMax*srv.factor(from) {
 		return false
 	}
 
@@ -275,15 +286,7 @@ func (srv *Server) hasRoom(from opener) bool {
 		return false
 	}
 
-	ofRegion := srv.perRegion[from.region]
-	if srv.limits.PerRegionMax > 0 && ofRegion >= srv.limits.PerRegionMax {
-		return false
-	}
-	if from.role == Foreign && srv.limits.RoomForAll && ofRegion > 0 {
-		regionsWithout := len(srv.access.Document().Regions) - len(srv.perRegion)
-		return free > regionsWithout
-	}
-	return true
+	return srv.limits.PerRegionMax == 0 || srv.perRegion[from.region] < srv.limits.PerRegionMax
 }
 
 // takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
@@ -310,6 +313,12 @@ func (srv *Server) release(from opener, stream network.Stream) {
 
 // countStreams changes the numbers of open streams. The caller holds mu.
 func (srv *Server) countStreams(from opener, change int) {
+	if from.reserved {
+		addCount(srv.reserved, from.id, change)
+	} else {
+		srv.shared += change
+	}
+
 	addCount(srv.perPeer, from.id, change)
 	addCount(srv.perRegion, from.region, change)
 	if from.address != "" {
@@ -349,8 +358,8 @@ func (srv *Server) chargedRegion(p Place) string {
 // reservedShare is the part of the streams that each role leaves free for each higher role: 1/8.
 const reservedShare = 8
 
-// capacity returns how many streams may be open when a peer of this role opens one. Peers can hold streams without
-// using them, so the last ones are reserved for the more important roles.
+// capacity returns how many shared streams may be open when a peer of this role opens one. Peers can hold streams
+// without using them, so the last ones are reserved for the more important roles.
 func (srv *Server) capacity(role Role) int {
 	above := 0
 	for _, r := range srv.access.rules {

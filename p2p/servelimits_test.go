@@ -3,14 +3,20 @@ package p2p
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -158,54 +164,106 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	}
 }
 
-// TestManyRegionsLeaveRoom: a third of all regions open as many streams as they can. Each of the other regions can
-// still open one.
-func TestManyRegionsLeaveRoom(t *testing.T) {
-	check.E2E(t)
-
+// TestEachForeignVoterHasItsOwnStreams: a third of all regions and the node's own region open as many streams as they
+// can. Each voter of the other regions can still open its share.
+func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 	const regions, lying = 100, 33
-	fed, names := fsmtest.New(regions, 5), fsmtest.RegionNames(regions)
-	access := NewAccess(AccessConfig{Region: names[0]})
-	if err := access.SetDocument(fed.Document); err != nil {
+	fed, names := fsmtest.New(regions, federation.VotersMax), fsmtest.RegionNames(regions)
+	access := newAccessWith(t, AccessConfig{Region: names[0], Member: func(peer.ID) (time.Time, error) {
+		return time.Time{}, nil
+	}}, fed.Document)
+
+	for _, proto := range []protocol.ID{ProtocolEntries, ProtocolJoin, ProtocolPatterns, ProtocolGossip} {
+		srv := newServer(nil, access, proto, Limits{ConcurrentMax: 64, PerPeerMax: 4})
+		var leave []func()
+		takesAll := func(keys ...*pci.PrivateKey) (taken int) {
+			for _, key := range slices.Repeat(keys, 4) {
+				if _, done, ok := srv.admit(idOf(t, key), &held{}); ok {
+					leave = append(leave, done)
+					taken++
+				}
+			}
+			return taken
+		}
+
+		for _, region := range names[1 : 1+lying] {
+			takesAll(fed.Nodes[region]...)
+		}
+		ofMembers := 0
+		for i := range 64 {
+			ofMembers += takesAll(fsmtest.Key(fmt.Sprint("member", i)))
+		}
+		if ofVoters := takesAll(fed.Nodes[names[0]]...); ofMembers != 8 || ofVoters != 8 {
+			t.Errorf("%s: own members got %d streams and own voters %d, want 8 each", proto, ofMembers, ofVoters)
+		}
+
+		for _, region := range names[1+lying:] {
+			for _, voter := range fed.Nodes[region] {
+				if got := takesAll(voter); got != ForeignStreamsReserved {
+					t.Fatalf("%s: a voter of %s got %d streams, want %d", proto, region, got, ForeignStreamsReserved)
+				}
+			}
+		}
+
+		srv.rechecks.Stop()
+		for _, done := range leave {
+			done()
+		}
+		if srv.shared != 0 || len(srv.reserved) != 0 {
+			t.Errorf("%s: in the end, %d shared streams and those of %d voters count", proto, srv.shared, len(srv.reserved))
+		}
+	}
+}
+
+// The voters of one region open all the streams that they may, and never name a protocol.
+func TestSilentStreamsLeaveRoomForOtherPeers(t *testing.T) {
+	resources, err := NewResources()
+	if err != nil {
 		t.Fatal(err)
 	}
+	closing(t, resources)
 
-	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
-	var leave []func()
-	takes := func(region string, voter int) bool {
-		_, done, ok := srv.admit(idOf(t, fed.Nodes[region][voter]), &held{})
-		if ok {
-			leave = append(leave, done)
-		}
-		return ok
-	}
-
-	others := names[1:]
-	for range 4 {
-		for voter := range 5 {
-			for _, region := range others[:lying] {
-				takes(region, voter)
+	for voter := range federation.VotersMax {
+		for range defaultHostLimits().streamsPerPeer {
+			if scope, err := resources.OpenStream(peer.ID(fmt.Sprint("liar", voter)), network.DirInbound); err == nil {
+				defer scope.Done()
 			}
 		}
 	}
 
-	taken := len(leave)
-	for _, region := range others[lying:] {
-		if !takes(region, 0) {
-			t.Fatalf("region %s finds no place: %d regions took %d", region, lying, taken)
+	scope, err := resources.OpenStream("honest", network.DirInbound)
+	if err != nil {
+		t.Fatalf("another peer gets no stream: %v", err)
+	}
+	scope.Done()
+}
+
+// The document, the history and the mirror of a region each list other voters.
+func TestARegionHasAtMostFiveVoters(t *testing.T) {
+	for inHistory := range federation.VotersMax + 1 {
+		fed := fsmtest.New(2, 1)
+		all := []peer.ID{idOf(t, fed.Nodes["b"][0])}
+		history := map[peer.ID][]string{}
+		mirror := map[peer.ID]ForeignVoter{}
+		for i := range federation.VotersMax {
+			mirrored, signed := idOf(t, fsmtest.Key(fmt.Sprint("mirror", i))), idOf(t, fsmtest.Key(fmt.Sprint("history", i)))
+			all = append(all, mirrored, signed)
+			mirror[mirrored] = ForeignVoter{Regions: []string{"b"}}
+			if i < inHistory {
+				history[signed] = nil
+			}
 		}
-	}
 
-	if taken <= lying {
-		t.Errorf("%d regions took only %d places", lying, taken)
-	}
+		cfg := AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return mirror }}
+		access := newAccessWith(t, cfg, fed.Document)
+		access.SetVoterChanges(map[string]VoterChanges{"b": {Generation: fed.Document.Regions[1].Generation, Voters: history}})
 
-	for _, done := range leave {
-		done()
-	}
-
-	if err := srv.Close(); err != nil {
-		t.Error(err)
+		admitted := slices.DeleteFunc(all, func(id peer.ID) bool { return access.Role(id) != Foreign })
+		slices.Sort(admitted)
+		if listed := access.ForeignVoters("b"); len(admitted) != federation.VotersMax || !slices.Equal(listed, admitted) {
+			t.Errorf("with %d voters in the history, %d are admitted and %d listed, want the same %d",
+				inHistory, len(admitted), len(listed), federation.VotersMax)
+		}
 	}
 }
 

@@ -42,7 +42,7 @@ type ServerConfig struct {
 }
 
 const (
-	streamsMax        = 256              // open streams. Each needs up to 1 MiB
+	streamsMax        = 256              // open streams that are not reserved. Each needs up to 1 MiB
 	streamsPerPeerMax = 4                // open streams of one peer
 	writeTimeout      = 10 * time.Second // for one frame, plus its time on a slow link
 	requestTimeout    = 5 * time.Second
@@ -103,7 +103,7 @@ type Server struct {
 // Serve serves a region's ledger to peers with access to the protocol.
 func Serve(cfg ServerConfig) *Server {
 	srv := newServer(cfg)
-	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, RoomForAll: true}
+	limits := p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax}
 	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, limits,
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handle(ctx, from, s) })
 	return srv

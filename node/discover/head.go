@@ -101,32 +101,41 @@ func askHead(ctx context.Context, h host.Host, node peer.ID) (*response, error) 
 
 // askChanges returns the changes that a head names, from a position on. It fails if the node sends other ones.
 func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, from int) (changes []change, err error) {
+	err = askPages(ctx, h, node, named, from, func(page []change) { changes = append(changes, page...) })
+	if err != nil {
+		return nil, err
+	}
+	return changes, nil
+}
+
+// askPages is [askChanges] for a caller that takes one page at a time.
+func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from int, take func([]change)) error {
 	size := 0
 	for pages := 0; from < named.len(); pages++ {
 		if pages == pagesMax || size > historyBytesMax {
-			return nil, fmt.Errorf("%v sends more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
+			return fmt.Errorf("%v sends more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
 		}
 
 		page, err := askPage(ctx, h, node, from)
 		if err != nil {
-			return nil, err
+			return err
 		}
 
 		// The region may have committed further changes since the head.
 		got := page[:min(len(page), named.len()-from)]
 		want := named.Digests[from*sha256.Size:][:len(got)*sha256.Size]
 		if len(got) == 0 || !slices.Equal(headOf(got).Digests, want) {
-			return nil, fmt.Errorf("%v sends other changes of the voters than it has named", node)
+			return fmt.Errorf("%v sends other changes of the voters than it has named", node)
 		}
 
 		for _, c := range got {
 			size += c.size()
 		}
-		changes = append(changes, got...)
+		take(got)
 		from += len(got)
 	}
 
-	return changes, nil
+	return nil
 }
 
 // askPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.

@@ -26,9 +26,14 @@ import (
 )
 
 const (
-	// Strangers that have called this node have limits of their own, so they cannot keep it from asking others.
-	questionsMax    = 256 // peers that are being asked, or wait for that
-	downloadsMax    = 2   // histories in memory at once
+	// A question is counted against the peer that caused it. All strangers share these limits, and so do all members.
+	questionsMax = 256 // peers that are being asked, or wait for that
+	downloadsMax = 2   // histories that are read at once
+
+	// questionsPerVoterMax is the only limit on the questions that a voter causes. They wait for no other question, so
+	// no region can keep this node from learning who votes in another one.
+	questionsPerVoterMax = 8
+
 	downloadTimeout = 10 * time.Minute
 
 	triesMax   = 5 // for a peer that has shown another history
@@ -64,21 +69,45 @@ type Keeper struct {
 	workers sync.WaitGroup
 	saving  sync.Mutex // held from reading a roll until its successor is in force
 
-	mu               sync.Mutex
-	rolls            map[string]roll        // by region; replaced, never changed
-	expected         map[string][]fsm.Voter // by a ledger that differs from the roll; each has a worker
-	taken            map[string]string      // identifies the head that was last merged for a region
-	strangers, known questions
+	verifying sync.Mutex // held for one page, so that all histories together take one processor
+
+	mu       sync.Mutex
+	rolls    map[string]roll        // by region; replaced, never changed
+	expected map[string][]fsm.Voter // by a ledger that differs from the roll; each has a worker
+	taken    map[string]string      // identifies the head that was last merged for a region
+
+	strangers, members, voters questions
 }
 
-// questions are those to one class of peers.
+// question asks a peer for the history of a region.
+type question struct {
+	to     peer.ID
+	region string
+}
+
+// questions are those that one class of peers has caused.
 type questions struct {
-	open      map[peer.ID]bool // under Keeper.mu
-	downloads chan struct{}    // semaphore
+	open      map[question]peer.ID // with the peer that caused each; under Keeper.mu
+	downloads chan struct{}        // semaphore; nil for voters, who share no limit
 }
 
-func newQuestions() questions {
-	return questions{open: map[peer.ID]bool{}, downloads: make(chan struct{}, downloadsMax)}
+func sharedQuestions() questions {
+	return questions{open: map[question]peer.ID{}, downloads: make(chan struct{}, downloadsMax)}
+}
+
+// hasRoom reports whether a peer may cause one more question.
+func (q *questions) hasRoom(by peer.ID) bool {
+	if q.downloads != nil {
+		return len(q.open) < questionsMax
+	}
+
+	caused := 0
+	for _, cause := range q.open {
+		if cause == by {
+			caused++
+		}
+	}
+	return caused < questionsPerVoterMax
 }
 
 // OpenKeeper gives the stored results to the access rules. It fails if their file is damaged.
@@ -92,8 +121,9 @@ func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 		cfg:       cfg,
 		expected:  map[string][]fsm.Voter{},
 		taken:     map[string]string{},
-		strangers: newQuestions(),
-		known:     newQuestions(),
+		strangers: sharedQuestions(),
+		members:   sharedQuestions(),
+		voters:    questions{open: map[question]peer.ID{}},
 	}
 	if err := k.publish(rolls); err != nil {
 		return nil, err
@@ -130,47 +160,68 @@ func (k *Keeper) Shown(by peer.ID, region string, summary []byte) {
 		return
 	}
 
-	class := &k.strangers
-	if k.cfg.Access.Role(by) >= p2p.Foreign || slices.Contains(k.cfg.Named, by) {
-		class = &k.known
-	}
-	k.start(class, by, region)
+	k.start(by, question{by, region}, nil)
 }
 
 // Mentioned implements [p2p.Histories].
-func (k *Keeper) Mentioned(voter peer.ID, region string, addresses []string) {
+func (k *Keeper) Mentioned(by, voter peer.ID, region string, addresses []string) {
 	if _, listed := k.cfg.Access.Document().Region(region); listed {
-		p2p.AddressRecorder(k.cfg.Host)(voter, addresses)
-		k.start(&k.known, voter, region)
+		k.start(by, question{voter, region}, addresses)
 	}
 }
 
-// start asks a peer in the background. It tries again while the peer is connected, because that may still be starting.
-func (k *Keeper) start(class *questions, id peer.ID, region string) {
+// classOf returns the questions that a peer's own count against.
+func (k *Keeper) classOf(id peer.ID) *questions {
+	switch role := k.cfg.Access.Role(id); {
+	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(k.cfg.Named, id):
+		return &k.voters
+	case role == p2p.Member:
+		return &k.members
+	default:
+		return &k.strangers
+	}
+}
+
+// start asks a question in the background, unless the peer that caused it has reached its limit.
+func (k *Keeper) start(by peer.ID, asked question, addresses []string) {
+	class := k.classOf(by)
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.ctx.Err() != nil || class.open[id] || len(class.open) >= questionsMax {
+	if k.ctx.Err() != nil || !class.hasRoom(by) {
 		return
 	}
 
-	class.open[id] = true
-	k.workers.Go(func() {
-		for tries := 1; ; tries++ {
-			err := k.ask(class, id, region)
-			if err == nil {
-				break
-			}
+	if len(addresses) > 0 {
+		p2p.AddressRecorder(k.cfg.Host)(asked.to, addresses)
+	}
+	if _, running := class.open[asked]; running {
+		return
+	}
 
-			k.cfg.Log.Debug("a peer's history of voters is not used", "peer", id, "region", region, "error", err)
-			if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, id) {
-				break
-			}
-		}
+	class.open[asked] = by
+	k.workers.Go(func() {
+		k.askWhileConnected(class, asked.to, asked.region)
 
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		delete(class.open, id)
+		delete(class.open, asked)
 	})
+}
+
+// askWhileConnected tries several times, because the peer may still be starting.
+func (k *Keeper) askWhileConnected(class *questions, id peer.ID, region string) {
+	for tries := 1; ; tries++ {
+		err := k.ask(class, id, region)
+		if err == nil {
+			return
+		}
+
+		k.cfg.Log.Debug("a peer's history of voters is not used", "peer", id, "region", region, "error", err)
+		if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, id) {
+			return
+		}
+	}
 }
 
 // pause waits after some failures. It returns false if the keeper is closed.
@@ -251,7 +302,7 @@ func (k *Keeper) askAny(region string, voters []fsm.Voter) (errs error) {
 		}
 
 		p2p.AddressRecorder(k.cfg.Host)(id, slices.Concat(voters[i].Addresses, k.cfg.Access.Listed(id)))
-		err := k.ask(&k.known, id, region)
+		err := k.ask(&k.voters, id, region)
 		if err == nil {
 			return nil
 		}
@@ -293,11 +344,13 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 		return errUnsigned
 	}
 
-	select {
-	case class.downloads <- struct{}{}:
-		defer func() { <-class.downloads }()
-	case <-k.ctx.Done():
-		return k.ctx.Err()
+	if class.downloads != nil {
+		select {
+		case class.downloads <- struct{}{}:
+			defer func() { <-class.downloads }()
+		case <-k.ctx.Done():
+			return k.ctx.Err()
+		}
 	}
 
 	version := fmt.Sprintf("%d %x", document.Version, res.Head.Signature)
@@ -343,12 +396,21 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 
 	ctx, cancel := progress.WithTimeout(k.ctx, downloadTimeout)
 	defer cancel()
-	changes, err := askChanges(ctx, k.cfg.Host, id, named, base.firstUnseen(named))
+
+	next := base.with(nil)
+	err = askPages(ctx, k.cfg.Host, id, named, base.firstUnseen(named), func(page []change) {
+		k.verifying.Lock()
+		defer k.verifying.Unlock()
+
+		for _, c := range page {
+			next.apply(c)
+		}
+		next.changes = nil // only the result is needed, and many histories may be read at once
+	})
 	if err != nil {
 		return nil, err
 	}
 
-	next := base.with(changes)
 	switch {
 	case !next.anchored:
 		return nil, errors.New("the history has no federation document that this node knows")
@@ -381,6 +443,9 @@ func (k *Keeper) merge(r *federation.Region, result *roll, sender *federation.Ke
 	case sender != nil && !was.votes(sender.String()) && !next.votes(sender.String()):
 		// A removed voter still has the log key, and could send proofs that the region has refused.
 		return fmt.Errorf("the sender %w", ErrNotVoter)
+	case sender != nil && len(result.Voters) > federation.VotersMax:
+		return fmt.Errorf("the history has %d voters, and a region has at most %d",
+			len(result.Voters), federation.VotersMax)
 	case len(next.Voters)+len(next.Retired) > keysMax:
 		return fmt.Errorf("the region has had more than %d voters", keysMax)
 	case reflect.DeepEqual(was, next):

@@ -258,7 +258,7 @@ func TestHistoriesAreLimited(t *testing.T) {
 		}
 		s.Shown(p2p.PeerID(f.Nodes["a"][0].Public()), "a", []byte("news"))
 		synctest.Wait()
-		if strangers, known := len(s.strangers.open), len(s.known.open); strangers != questionsMax || known != 1 {
+		if strangers, known := len(s.strangers.open), len(s.voters.open); strangers != questionsMax || known != 1 {
 			t.Errorf("it asks %d strangers and %d voters, want %d and 1", strangers, known, questionsMax)
 		}
 	})
@@ -298,5 +298,68 @@ func TestAVoterRemovedAfterAnInvitationPlantsNoDocument(t *testing.T) {
 		if got := finder.Document().Version; got != 1 {
 			t.Errorf("the newcomer got the removed voter's version %d of the document, want version 1", got)
 		}
+	})
+}
+
+func TestAHistoryHasAtMostFiveVoters(t *testing.T) {
+	f := fsmtest.New(2, 1)
+	founder, logKey, operator := f.Nodes["a"][0], f.LogKeys["a"], f.Operator("a", hour)
+	adding := func(label string, count int) (keys []*pci.PrivateKey, changes []change) {
+		for i := range count {
+			keys = append(keys, fsmtest.Key(fmt.Sprint(label, i)))
+			changes = append(changes, voterChange(operator, fsm.VoterAdd, keys[i].Public()))
+		}
+		return keys, changes
+	}
+
+	onStage(t, f, func(_ *testing.T, s *stage) {
+		forged, changes := adding("forged", federation.VotersMax)
+		s.show(founder, logKey, changes...)
+		s.wantVoters("after a history with six voters", founder)
+		s.show(founder, logKey, changes[:4]...)
+		s.wantVoters("after a history with five", append(forged[:4], founder)...)
+
+		later, changes := adding("later", 3)
+		s.show(later[0], logKey, append(changes, voterChange(operator, fsm.VoterRemove, founder.Public()))...)
+		s.wantVoters("after two histories that add up to seven", later...)
+	})
+}
+
+// The voters of region c name many peers that repeat a's head, and then send no page.
+func TestOneRegionDoesNotDelayTheHistoryOfAnother(t *testing.T) {
+	f := fsmtest.New(3, federation.VotersMax)
+	added, logKey := fsmtest.Key("added"), f.LogKeys["a"]
+	operator := f.Operator("a", hour)
+	history := response{Changes: []change{
+		voterChange(operator, fsm.VoterRemove, f.Nodes["a"][0].Public()),
+		voterChange(operator, fsm.VoterAdd, added.Public()),
+	}}
+
+	onStage(t, f, func(t *testing.T, s *stage) {
+		release := make(chan struct{})
+		defer close(release)
+		stall := func(from int64) ([]byte, error) {
+			if from != headOnly {
+				<-release
+			}
+			return answerWith(history, logKey, from)
+		}
+
+		liar := p2p.PeerID(f.Nodes["c"][0].Public())
+		for i := range questionsPerVoterMax + 1 {
+			s.Mentioned(liar, s.serve(fsmtest.Key(fmt.Sprint("silent", i)), stall), "a", nil)
+		}
+		<-time.After(time.Second)
+		s.mu.Lock()
+		open := len(s.voters.open)
+		s.mu.Unlock()
+		if open != questionsPerVoterMax {
+			t.Errorf("one voter has caused %d questions, want %d", open, questionsPerVoterMax)
+		}
+
+		id := s.serve(added, func(from int64) ([]byte, error) { return answerWith(history, logKey, from) })
+		s.Mentioned(p2p.PeerID(f.Nodes["a"][1].Public()), id, "a", nil)
+		<-time.After(time.Second)
+		s.wantVoters("a second after an honest voter has named the new one", append(f.Nodes["a"][1:], added)...)
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// keysMax limits the voters and retired keys of one region, because a dishonest region can sign any number.
+// keysMax limits the retired keys of one region, with its voters. A dishonest region can sign any number.
 const keysMax = 4096
 
 // roll is the result of all histories of one region that a node has verified. It is never changed.
@@ -97,6 +97,12 @@ func (r *roll) merge(other *roll) *roll {
 	maps.Copy(next.Voters, other.Voters)
 	for _, key := range next.Retired {
 		delete(next.Voters, key)
+	}
+
+	// The histories of one ledger never add up to too many voters, so one of them is forged. Refusing the later one
+	// would let a forged history keep the true one out, with its removals.
+	if len(next.Voters) > federation.VotersMax {
+		maps.DeleteFunc(next.Voters, func(key string, _ []string) bool { return !other.votes(key) })
 	}
 	return &next
 }
