@@ -11,12 +11,15 @@ type ViewOpener interface {
 }
 
 // WithView calls read with a view of the state, and closes the view afterward.
-func WithView(state ViewOpener, read func(*View) error) error {
+func WithView(state ViewOpener, read func(*View) error) (err error) {
 	v, err := state.View()
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(v), v.Close())
+
+	// A store with an open view cannot be closed, and a mirror must close its store after a panic.
+	defer func() { err = errors.Join(err, v.Close()) }()
+	return read(v)
 }
 
 // Query is [WithView] for a function that returns a value.

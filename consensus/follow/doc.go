@@ -21,6 +21,7 @@
 //     two members are cut off together and follow each other, both see their age grow.
 //   - If the peers have pruned what a replica lacks, state sync builds a new store from a certified snapshot, and
 //     trusts no peer: see sync.go. One peer's "pruned" makes nobody give up anything: see pruned.go.
+//   - A panic while a mirror executes entries or imports a snapshot stops only that mirror: see panic.go.
 //   - Frames, entries, streams and waits have limits. A reader that is too slow is disconnected.
 //
 // Inside a region, the voters are trusted: see voters.go.

@@ -215,6 +215,8 @@ func (f *Follower) Run(ctx context.Context) error {
 		})
 
 		switch {
+		case isPanic(err):
+			return err
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case errors.Is(err, ErrReplica):
@@ -251,7 +253,7 @@ func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error 
 	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.sync(ctx)
 	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
-	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten {
+	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten || isPanic(err) {
 		return err
 	}
 	return nil

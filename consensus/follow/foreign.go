@@ -36,6 +36,7 @@ const (
 	RefusedUnproven  = "unproven"  // the region has pruned, and offers no hashes that reach back to this region's lock
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
 	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
+	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
 )
 
 // unknownVersion is the code of an entry whose state version this program does not know. That is not the region's

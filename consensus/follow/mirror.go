@@ -58,6 +58,7 @@ type Mirror struct {
 	notBefore  time.Time     // earliest time to discard the mirror
 	rebuildIn  time.Duration // time until it may be discarded again
 	discarding error         // why the mirror must be discarded before it is opened
+	halted     error         // the panic after which the mirror stays closed
 }
 
 // MirrorStatus describes a mirror.
@@ -90,7 +91,8 @@ func newMirror(s *Mirrors, region string) *Mirror {
 		"because the disk lacks space or there is evidence against that region.", func() bool {
 		return c.Status().Paused != ""
 	})
-	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.",
+	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution, "+
+		"or after its mirror has stopped because of a panic.",
 		func() bool {
 			return c.Status().Blame != nil
 		})
@@ -150,6 +152,9 @@ func (c *Mirror) run(ctx context.Context) {
 		}
 
 		c.failed(err)
+		if c.halted != nil {
+			return
+		}
 		if moved {
 			c.failures = 0
 		}
@@ -214,7 +219,7 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	defer stop(nil)
 
 	err = f.Run(following)
-	if ctx.Err() == nil && following.Err() != nil {
+	if ctx.Err() == nil && following.Err() != nil && !isPanic(err) {
 		err = context.Cause(following)
 	}
 	if fork, ok := errors.AsType[*forked](err); ok {
@@ -298,6 +303,11 @@ func (c *Mirror) certifier(replica MirrorReplica) func(sealedSize int64) error {
 // failed records an error and decides what must happen before the mirror is used again.
 func (c *Mirror) failed(err error) {
 	c.note(func(st *MirrorStatus) { st.Error = cut(err.Error()) })
+	if cause, panicked := errors.AsType[*panicError](err); panicked {
+		c.halt(cause)
+		return
+	}
+
 	if errors.Is(err, ErrMirrorUnusable) || errors.Is(err, ErrForked) {
 		c.discarding = err
 	} else {
@@ -352,6 +362,10 @@ func (c *Mirror) keepAndBlame(r *Refused, cause error) error {
 
 // open opens the replica. If necessary, it discards or checks the replica first.
 func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
+	if c.halted != nil {
+		return nil, c.halted
+	}
+
 	select {
 	case c.set.opens <- struct{}{}:
 		defer func() { <-c.set.opens }()
@@ -378,7 +392,11 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 		})
 	}
 
-	replica, err := c.set.cfg.Open(c.region)
+	var replica MirrorReplica
+	err := recovering(func() (err error) {
+		replica, err = c.set.cfg.Open(c.region)
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("open the mirror of region %q: %w", c.region, err)
 	}
@@ -393,8 +411,10 @@ func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 }
 
 func (c *Mirror) check(ctx context.Context, replica MirrorReplica) error {
-	err := replica.Check(ctx)
+	err := recovering(func() error { return replica.Check(ctx) })
 	switch {
+	case isPanic(err):
+		return err
 	case err == nil:
 		c.soundAt = replica.Size()
 		return nil

@@ -65,10 +65,13 @@ type syncAttempt struct {
 // sync makes one attempt. It returns [ErrSynced], an error of [bounds.check], or why another attempt is needed.
 func (f *Follower) sync(ctx context.Context) error {
 	attempt := &syncAttempt{StateSync: f.cfg.Sync, follower: f, peers: f.syncPeers()}
-	err := attempt.run(ctx)
+	err := f.guarded(func() error { return attempt.run(ctx) })
 	f.set(func(s *FollowerStatus) { s.Sync = SyncProgress{} })
 
 	switch {
+	case isPanic(err):
+		// No later attempt may resume an import that was cut off.
+		return errors.Join(err, attempt.closeStore(), f.cfg.Sync.Abandon())
 	case errors.Is(err, ErrSynced):
 		f.cfg.Logger.Info("state sync is complete")
 		return err

@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,8 +86,12 @@ func (f *Follower) take(ctx context.Context, p peer.ID, stream Stream, votes boo
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame
 	for first := true; ; first = false {
-		a := in.next()
-		if err := <-taken; err != nil {
+		var a *arrival
+		panicked := f.guarded(func() error {
+			a = in.next()
+			return nil
+		})
+		if err := cmp.Or(panicked, <-taken); err != nil {
 			return err
 		}
 		if a.err != nil {
@@ -103,7 +108,7 @@ func (f *Follower) take(ctx context.Context, p peer.ID, stream Stream, votes boo
 		peerSize = a.frame.Size
 		go func() {
 			periodic.GrowStack()
-			err := f.takeOne(ctx, p, a, first)
+			err := f.guarded(func() error { return f.takeOne(ctx, p, a, first) })
 			if err != nil {
 				_ = stream.Reset() // no other frame is wanted
 			}
