@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
@@ -26,13 +27,7 @@ const (
 	EntryDocument = "document"
 )
 
-const (
-	entryVersion = 1
-	// entryOverheadMax is the most bytes of an entry beside its envelope. A test checks that the ledger accepts the
-	// longest entry.
-	entryOverheadMax = 8 << 10
-	entryBytesMax    = pci.EnvelopeBytesMax + entryOverheadMax
-)
+const entryVersion = 1
 
 // Entry is a leaf of the ledger.
 type Entry struct {
@@ -52,11 +47,17 @@ func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
 
 // AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
 func (e *Entry) AppendCanonical(b []byte) []byte {
+	b, _ = e.appendChecked(b) // the text is complete anyway
+	return b
+}
+
+// appendChecked is [Entry.AppendCanonical], and also returns an error if [ParseEntry] would refuse one of the fields.
+func (e *Entry) appendChecked(b []byte) ([]byte, error) {
 	envelope := []byte(null)
 	if e.Envelope != nil {
 		envelope = e.Envelope.Canonical()
 	}
-	return pci.AppendObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
+	return pci.AppendCheckedObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
 }
 
 func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
@@ -93,7 +94,7 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
 
 	envelope, after := pci.CutEnvelope(value)
-	if envelope == nil || len(data) > entryBytesMax {
+	if envelope == nil || len(data) > ledger.EntryBytesMax {
 		return nil, data
 	}
 	return envelope, slices.Concat(before, []byte(name+null), after)
@@ -101,7 +102,7 @@ func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
 
 func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	decoded, rest := cutEnvelope(data)
-	v, err := pci.Parse(rest, pci.Limits{BytesMax: entryBytesMax, DepthMax: pci.DepthMax + 1})
+	v, err := pci.Parse(rest, pci.Limits{BytesMax: ledger.EntryBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}

@@ -567,7 +567,12 @@ func (m *Machine) append(entry *Entry, c *change) (Receipt, error) {
 	defer m.leave(m.enter(LayerLedger))
 
 	entry.AheadMillis = entry.TimeMillis - m.clock
-	m.written = entry.AppendCanonical(m.written[:0])
+
+	// No mirror could get past an entry that [ParseEntry] refuses. The ledger checks the size, with the same limit.
+	var err error
+	if m.written, err = entry.appendChecked(m.written[:0]); err != nil {
+		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
+	}
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}

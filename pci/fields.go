@@ -19,6 +19,7 @@ type Fields struct {
 	text []byte
 	more bool    // the object that is being written has a field already
 	from *Object // the object to read; nil when writing
+	err  error   // the first fault when writing
 }
 
 // AppendObject appends an object in canonical form.
@@ -26,6 +27,14 @@ func AppendObject(b []byte, list func(*Fields)) []byte {
 	m := Fields{text: b}
 	m.object(list)
 	return m.text
+}
+
+// AppendCheckedObject is [AppendObject], and also returns the first field that reading would refuse: one above its
+// limit, or one for which list calls [Fields.Fault]. The text is complete even then.
+func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
+	m := Fields{text: b}
+	m.object(list)
+	return m.text, m.err
 }
 
 // Read reads the fields that list names, and refuses others.
@@ -58,10 +67,19 @@ func (m *Fields) writeName(name string) {
 	m.more = true
 }
 
-// Fault is [Object.Fault] when reading. When writing, it does nothing.
+// Fault is [Object.Fault] when reading. When writing, it is the error of [AppendCheckedObject].
 func (m *Fields) Fault(format string, args ...any) {
 	if m.from != nil {
 		m.from.Fault(format, args...)
+	} else if m.err == nil {
+		m.err = Rejectf(RejectSchema, format, args...)
+	}
+}
+
+// checkLength notes a string or an array that is too long to be read again.
+func (m *Fields) checkLength(name string, length, lengthMax int) {
+	if length > lengthMax {
+		m.Fault("field %s has the length %d, at most %d is allowed", name, length, lengthMax)
 	}
 }
 
@@ -102,6 +120,7 @@ func (m *Fields) Bool(name string, v *bool) {
 func (m *Fields) Text(name string, s *string, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
+		m.checkLength(name, len(*s), bytesMax)
 		m.text = AppendString(m.text, *s)
 	} else {
 		*s = m.from.Text(name, bytesMax)
@@ -158,7 +177,11 @@ func (m *Fields) Raw(name string, canonical *[]byte) {
 func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
 	if m.writing() {
 		m.writeName(name)
-		m.array(len(*texts), func(i int) { m.text = AppendString(m.text, (*texts)[i]) })
+		m.checkLength(name, len(*texts), countMax)
+		m.array(len(*texts), func(i int) {
+			m.checkLength(name, len((*texts)[i]), bytesMax)
+			m.text = AppendString(m.text, (*texts)[i])
+		})
 	} else if read := m.from.Texts(name, countMax, bytesMax); len(read) > 0 {
 		*texts = read
 	}
@@ -168,6 +191,7 @@ func (m *Fields) Texts(name string, texts *[]string, countMax, bytesMax int) {
 func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	if m.writing() {
 		m.writeName(name)
+		m.checkLength(name, len(*numbers), countMax)
 		m.array(len(*numbers), func(i int) { m.text = strconv.AppendInt(m.text, (*numbers)[i], 10) })
 		return
 	}
@@ -247,6 +271,7 @@ func Optional[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 func List[T any](m *Fields, name string, v *[]T, countMax int, list func(*T, *Fields)) {
 	if m.writing() {
 		m.writeName(name)
+		m.checkLength(name, len(*v), countMax)
 		m.array(len(*v), func(i int) { m.object(func(m *Fields) { list(&(*v)[i], m) }) })
 		return
 	}

@@ -1,0 +1,130 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+)
+
+// fillLongest sets every pointer, number and string in a value, so that a new field of an outcome counts without a
+// change of the test. A string gets 16 bytes. Lists stay empty.
+func fillLongest(v reflect.Value) {
+	switch v.Kind() { //nolint:exhaustive // other kinds keep their zero value
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fillLongest(v.Elem())
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).CanSet() {
+				fillLongest(v.Field(i))
+			}
+		}
+	case reflect.Int, reflect.Int64:
+		v.SetInt(math.MinInt64)
+	case reflect.Float64:
+		v.SetFloat(-1.2345678901234567e-100)
+	case reflect.String:
+		v.SetString(strings.Repeat("x", 16))
+	}
+}
+
+// largestOutcome has every part of a transition's outcome at once, each as long as it can be.
+func largestOutcome(t *testing.T) outcome.Proof {
+	t.Helper()
+	var out outcome.Proof
+	fillLongest(reflect.ValueOf(&out).Elem())
+	out.Code = pci.RejectInternalError
+
+	ascii := func(size int) string { return strings.Repeat("x", size) }
+	id := strings.Repeat("é", pci.AgentIDBytesMax/2) // an id has no control characters, so this has the longest escape
+	rule := "region/" + ascii(constitution.NameBytesMax)
+	out.Reason, out.Head, out.Record, out.Session = ascii(64), ascii(64), ascii(64), ascii(session.IDBytesMax)
+	out.Trials = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
+	out.Unlicensed.Owner = id
+	out.Ruling.Rule, out.Ruling.Approver, out.Ruling.ApprovedBy = rule, id, id
+	out.Ruling.Above.Sum = strings.Repeat("\x01", effect.ArgumentBytesMax)
+
+	var names []string
+	for i := range effect.LabelsMax {
+		names = append(names, fmt.Sprintf("%s%02d", ascii(effect.LabelBytesMax-2), i))
+	}
+	labels, err := effect.ParseLabels(names)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out.Ruling.Effect = effect.Effect{Does: effect.Write, What: effect.Memory, Where: effect.InProject, Labels: labels}
+
+	// There is at most one gap for each part of the scores. One of them names a verb for each effect.
+	const parts = 13
+	out.Fate.Gaps = make([]fate.Gap, parts)
+	for i := range out.Fate.Gaps {
+		fillLongest(reflect.ValueOf(&out.Fate.Gaps[i]).Elem())
+	}
+	out.Fate.Gaps[0].Words = slices.Repeat([]string{ascii(16)}, effect.Max)
+	return out
+}
+
+func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
+	// No rule judges a trade, so only a transition has trials and scores, and only a trade ends licenses.
+	trade := largestOutcome(t)
+	trade.Trials, trade.Fate = nil, nil
+	trade.Market.Lapsed = slices.Repeat([]int64{math.MaxInt64}, 2*market.LicensesMax)
+	trade.Market.Revoked = trade.Market.Lapsed
+
+	for name, out := range map[string]outcome.Proof{"transition": largestOutcome(t), "trade": trade} {
+		entry := Entry{
+			Kind: EntryProof, Region: strings.Repeat("r", regionNameBytesMax), Outcome: Outcome{Proof: out},
+			Index: math.MaxInt64, TimeMillis: math.MaxInt64, AheadMillis: math.MaxInt64,
+		}
+
+		text, err := entry.appendChecked(nil)
+		size := len(text) - len(null) + pci.EnvelopeBytesMax
+		t.Logf("the entry of a %s has at most %d bytes", name, size)
+		if err != nil || size > ledger.EntryBytesMax {
+			t.Errorf("the entry of a %s has %d bytes (%v), want at most %d", name, size, err, ledger.EntryBytesMax)
+		}
+	}
+}
+
+func TestAppendRefusesWhatCannotBeParsed(t *testing.T) {
+	words := func(count, size int) *fate.ScoreDecision {
+		gap := fate.Gap{Words: slices.Repeat([]string{strings.Repeat("x", size)}, count)}
+		return &fate.ScoreDecision{Gaps: []fate.Gap{gap}}
+	}
+
+	for name, out := range map[string]outcome.Proof{
+		"a long text":     {Reason: strings.Repeat("x", 65)},
+		"an unknown code": {Code: 105},
+		"many texts":      {Details: outcome.Details{Trials: make([]string, 65)}},
+		"a long item":     {Details: outcome.Details{Trials: []string{strings.Repeat("x", 73)}}},
+		"many numbers":    {Details: outcome.Details{Market: &outcome.Trade{Lapsed: make([]int64, 129)}}},
+		"many objects":    {Details: outcome.Details{Fate: &fate.ScoreDecision{Gaps: make([]fate.Gap, 33)}}},
+		"many bytes":      {Details: outcome.Details{Fate: words(64, 1024)}},
+	} {
+		m, err := Open(store.NewMemory(), Config{Region: "a"})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		entry := m.nextEntry(EntryProof, 0, Outcome{Proof: out})
+		_, err = m.append(&entry, nil)
+		refused := pci.CodeOf(err) == pci.RejectSchema || errors.Is(err, ledger.ErrEntryTooLarge)
+		if !refused || m.Size() != 0 {
+			t.Errorf("an outcome with %s gives %v and %d entries, want a refusal", name, err, m.Size())
+		}
+	}
+}
