@@ -22,7 +22,7 @@ import (
 const (
 	ChildrenMax           = 1024     // of a region, without removed ones
 	ChildRegionsMax       = 32       // in a child's document
-	ChildRegionsEverMax   = 64       // in all its documents together
+	ChildRegionsEverMax   = 64       // in all its documents together; later ones cannot anchor
 	ChildDocumentBytesMax = 40 << 10 // the rest of an envelope has room for the signatures that adopt it
 	childNoteBytesMax     = 8 << 10  // enough for a quorum of ChildRegionsMax with the longest names
 	childProofHashesMax   = 64
@@ -39,7 +39,7 @@ type childRecord struct {
 	Removed        bool
 	Keys           []childKeys      // from the document, so that an anchor does not have to parse it
 	Adopters       []federation.Key // of a child of one region: its operators and its recovery key
-	Regions        []string         // of all its documents, sorted
+	Regions        []string         // of all its documents, sorted; the first [ChildRegionsEverMax]
 	WasAlone       bool             // the document before this one had one region, see [Machine.adoptChild]
 	Day, Adoptions int64            // adoptions on that day of log time
 }
@@ -95,7 +95,7 @@ type childAction struct {
 
 // RegisterChildData returns payload.data of child.register.
 func RegisterChildData(region, child string, d *federation.Document) (map[string]any, error) {
-	if err := checkChildSize(d); err != nil {
+	if !FitsParent(d) {
 		return nil, errors.New(sentence(reasonChildTooLarge))
 	}
 	document, err := pci.Parse(d.Canonical(), pci.Limits{})
@@ -176,10 +176,23 @@ func (m *Machine) registerChild(eval *evaluation) error {
 	if err != nil {
 		return unrecorded{pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
 	}
+
+	isOther := func(r federation.Region) bool { return !m.isOwnRegion(doc.Name, r.Name, r.CosignKey) }
+	if !slices.ContainsFunc(doc.Regions, isOther) {
+		return refuse(pci.RejectInvariantFailed, reasonChildIsParent)
+	}
+
 	if err := m.countChildren(1); err != nil {
 		return err
 	}
 	return m.putChild(c, doc, eval.at.log)
+}
+
+// isOwnRegion reports whether a child's region is a region of this federation. A key alone does not show that, because
+// a document can list any key.
+func (m *Machine) isOwnRegion(federationName, region string, cosignKey federation.Key) bool {
+	own, listed := m.doc.Region(region)
+	return listed && federationName == m.doc.Name && cosignKey == own.CosignKey
 }
 
 func (m *Machine) countChildren(more int64) error {
@@ -279,24 +292,27 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 	return keys
 }
 
-func checkChildSize(d *federation.Document) error {
-	if len(d.Canonical()) > ChildDocumentBytesMax || len(d.Regions) > ChildRegionsMax {
-		return refuse(pci.RejectInvariantFailed, reasonChildTooLarge)
-	}
-	return nil
+// FitsParent reports whether a document is small enough for a child. A parent cannot get past a larger version, so a
+// federation with a parent must not choose one.
+func FitsParent(d *federation.Document) bool {
+	return len(d.Canonical()) <= ChildDocumentBytesMax && len(d.Regions) <= ChildRegionsMax
 }
 
-// putChild puts a child's document in force.
+// putChild puts a child's document in force. The parent takes versions only in order, so a refusal would end the
+// anchors of all regions. Therefore it refuses nothing that [FitsParent].
 func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime int64) error {
-	if err := checkChildSize(doc); err != nil {
-		return err
+	if !FitsParent(doc) {
+		return refuse(pci.RejectInvariantFailed, reasonChildTooLarge)
 	}
 
 	keys := make([]childKeys, len(doc.Regions))
 	for i := range doc.Regions {
 		r := &doc.Regions[i]
 		keys[i] = childKeys{Region: r.Name, Generation: r.Generation, Log: r.LogKey, Cosign: r.CosignKey}
-		if at, known := slices.BinarySearch(child.Regions, r.Name); !known {
+
+		// A region beyond the limit still counts for quorums, but gets no record and no agent.
+		at, known := slices.BinarySearch(child.Regions, r.Name)
+		if !known && len(child.Regions) < ChildRegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)
 			unanchored := &childLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}
 			if err := save(m.enc, m.scratch, childLedgerKey(child.Name, r.Name), unanchored); err != nil {
@@ -305,9 +321,6 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 		}
 	}
 
-	if len(child.Regions) > ChildRegionsEverMax {
-		return refuse(pci.RejectInvariantFailed, reasonChildRegions)
-	}
 	if err := m.setChildKeys(child, keys, logTime); err != nil {
 		return err
 	}
@@ -322,11 +335,11 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
-// It does not reserve the keys under stateKey, because a document can list any key without proof that the child owns
-// it. A reservation would let a child block a key that an agent or another child is about to register.
+// A document can list any key without proof that the child owns it. So the keys are neither reserved under stateKey
+// nor compared with those in use. A region that lists somebody else's key cannot sign, and loses only its own anchors.
 func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
 	for _, k := range child.Keys {
-		if !slices.Contains(keys, k) {
+		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
 			m.scratch.Delete(stateKeyOf(stateOffer, ChildAgent(child.Name, k.Region)))
 			if err := m.revokeAgent(ChildAgent(child.Name, k.Region), logTime); err != nil {
 				return err
@@ -335,14 +348,8 @@ func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int
 	}
 
 	for _, k := range keys {
-		if slices.Contains(child.Keys, k) {
+		if slices.Contains(child.Keys, k) || !slices.Contains(child.Regions, k.Region) {
 			continue
-		}
-		if _, own := m.docKeys[k.Cosign]; own {
-			return refuse(pci.RejectInvariantFailed, reasonChildIsParent)
-		}
-		if err := m.checkKeyUnused(m.scratch, k.Cosign); err != nil {
-			return err
 		}
 
 		id := ChildAgent(child.Name, k.Region)

@@ -414,6 +414,47 @@ func TestChildCannotBeItsOwnParent(t *testing.T) {
 	r.refusedAs("child-is-parent", withoutEntry, c.next("a"))
 }
 
+// Region d of a child names a key of the parent as its cosign key. Nobody has to prove that it owns a key.
+func TestOneRegionCannotEndAllAnchors(t *testing.T) {
+	fed := fsmtest.New(4, 3)
+	own, namesake := fed.Document.Regions[0], fed.Document.Regions[3]
+	for name, key := range map[string]federation.Key{
+		"log key":                 own.LogKey,
+		"cosign key":              own.CosignKey,
+		"operator":                own.Operators[0],
+		"voter":                   own.Voters[0].NodeKey,
+		"agent":                   fsmtest.Key("agent-alice").Public(),
+		"the parent's region d's": namesake.CosignKey,
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, fed)
+			r.registered("alice")
+			c := r.child("leaf", 4, func(d *federation.Document) { d.Name = fed.Document.Name })
+			c.adopt(func(d *federation.Document) { d.SetKeys(&d.Regions[3], fsmtest.Key("log").Public(), key) })
+			for _, region := range []string{"a", "b", "c"} {
+				r.want(pci.Success, c.next(region))
+			}
+			r.want(pci.Success, r.registration("again", c.Document))
+
+			c.adopt(rekeyed("d"))
+			for _, region := range c.Document.RegionNames() {
+				r.want(pci.Success, c.next(region))
+			}
+			r.checked()
+		})
+	}
+}
+
+// Another region of the parent names the cosign keys of a child as those of its operators.
+func TestAParentsOtherRegionCannotEndAnchors(t *testing.T) {
+	c := fsmtest.NewChild("leaf", 1)
+	r := newRig(t, fsmtest.New(2, 1, func(d *federation.Document) {
+		d.Regions[1].Operators = []federation.Key{c.Cosign["a"].Public()}
+	}))
+	r.want(pci.Success, r.registration("leaf", c.Document))
+	r.want(pci.Success, child{c, r}.next("a"))
+}
+
 func TestChildGetsNothingOfAgents(t *testing.T) {
 	for _, fed := range []*fsmtest.Federation{fsmtest.New(1, 3, fsmtest.Market), fsmtest.New(1, 3, fsmtest.Open)} {
 		r := newRig(t, fed)
@@ -440,12 +481,14 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 		r.want(pci.RejectSchema, r.byOperator("agent.register", register(fsm.ChildAgent("later", "a"), hexKey("k"), "o")))
 		r.want(pci.RejectSchema, r.byOperator("agent.revoke", map[string]any{"region": "a", "agent_id": id}))
 
-		// A child cannot list the key of an agent, and it does not reserve the keys that it lists.
+		// A child does not take the key of an agent by listing it, and it does not reserve the keys that it lists.
 		lists := func(key federation.Key) func(*federation.Document) {
 			return func(d *federation.Document) { d.SetKeys(&d.Regions[3], fsmtest.Key(key.String()).Public(), key) }
 		}
-		_, a := c.adoption(lists(alice.Key.Public()))
-		r.refusedAs("key-taken", withEntry, c.brings("a", a))
+		c.adopt(lists(alice.Key.Public()))
+		if agent, err := r.view().AgentByKey(alice.Key.Public()); err != nil || agent.ID != "alice" {
+			t.Errorf("after a child has listed the key of alice, it belongs to %+v (%v)", agent, err)
+		}
 		c.adopt(lists(fsmtest.Key("agent-bob").Public()))
 		bob := r.registered("bob")
 		c.adopt(lists(fsmtest.Key("b2cosign").Public()))

@@ -42,13 +42,13 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	if !named || !eval.act.byChild() {
 		return sender{}, refuse(pci.RejectRoleViolation, reasonChildrenOnly)
 	}
-	if _, own := m.docKeys[key]; own {
-		return sender{}, refuse(pci.RejectRoleViolation, reasonChildIsParent)
-	}
 
 	child, err := m.child(eval.act.child.name)
 	if err != nil {
 		return sender{}, err
+	}
+	if m.isOwnRegion(child.Federation, region, key) {
+		return sender{}, refuse(pci.RejectRoleViolation, reasonChildIsParent)
 	}
 
 	agent, found, err := m.agent(id)

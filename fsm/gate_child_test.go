@@ -116,9 +116,17 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 		c.adopt(dropped(fmt.Sprint("z", i)))
 	}
 
-	_, a := c.adoption(begun("z"))
-	r.refusedAs("child-too-many-regions", withEntry, c.brings("a", a))
-	r.want(pci.Success, c.next("a"))
+	// The parent follows the documents with one more region, which alone cannot anchor.
+	for _, change := range []func(*federation.Document){begun("z"), rekeyed("z")} {
+		r.now += hour
+		c.adopt(change)
+		r.want(pci.Success, c.next("a"))
+		r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.next("z"))
+	}
+	if child, err := r.view().Child("leaf"); err != nil || len(child.Regions) != fsm.ChildRegionsEverMax {
+		t.Errorf("the parent has %+v (%v), want %d regions", child, err, fsm.ChildRegionsEverMax)
+	}
+	r.want(pci.Success, r.removal("leaf"))
 }
 
 // TestLargestChildFitsInEnvelopes uses the most regions, the longest names and the largest document.

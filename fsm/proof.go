@@ -313,6 +313,9 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := eval.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
 		return err
 	}
+	if err := checkKeptSize(env); err != nil {
+		return err
+	}
 	if err := eval.act.checkLedger(m.doc, m.cfg.Region); err != nil {
 		return err
 	}
@@ -482,7 +485,10 @@ func (m *Machine) judge(eval *evaluation) error {
 		}
 	}
 
-	return handlerOf(act.name).apply(m, eval)
+	if err := handlerOf(act.name).apply(m, eval); err != nil {
+		return err
+	}
+	return m.countLasting(eval)
 }
 
 // checkOperators denies a change of the region if too few of its operators have signed it.

@@ -52,6 +52,8 @@ const (
 
 	reasonInvitationQuota = "invitation-quota" // of a denial without an entry
 
+	reasonLastingFull = "too-many-lasting-records"
+
 	reasonRulesChanged = "rules-changed"
 	reasonRulesOlder   = "rules-not-newer"
 
@@ -70,7 +72,6 @@ const (
 	ReasonChildRemoved       = "child-removed"
 	reasonChildrenFull       = "too-many-children"
 	reasonChildTooLarge      = "child-too-large"
-	reasonChildRegions       = "child-too-many-regions"
 	reasonChildIsParent      = "child-is-parent"
 	reasonChildrenOnly       = "children-only"
 	ReasonChildKey           = "child-key-differs"
@@ -197,6 +198,9 @@ var sentences = map[string]string{
 	reasonOneRegion: "A federation of one region needs no approvals; adopt the document with federation.adopt.",
 	reasonVersionNotNext: "data.version must be one more than that of the document in force; " +
 		"GET /v1/federation shows it.",
+	reasonLastingFull: fmt.Sprintf("The state keeps at most %d permanent records for one operator key, one "+
+		"invitation, or all agents that registered themselves; use another operator key or a new invitation.",
+		LastingRecordsMax),
 	reasonChildExists: "A child has or had this name, and a name is never used twice; choose another one.",
 	ReasonChildUnknown: "No child has this name in this region; " +
 		"`bizra federation child list` shows the names that its operators have registered.",
@@ -207,10 +211,7 @@ var sentences = map[string]string{
 	reasonChildTooLarge: fmt.Sprintf(
 		"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
 		ChildRegionsMax, ChildDocumentBytesMax),
-	reasonChildRegions: fmt.Sprintf(
-		"All documents of a child together have at most %d regions; register it anew under another name.",
-		ChildRegionsEverMax),
-	reasonChildIsParent: "The child has a key of this federation, and a federation cannot be its own parent; " +
+	reasonChildIsParent: "The child is this federation, and a federation cannot be its own parent; " +
 		"use the document of another one.",
 	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +
 		"and they may send no others; their ids are child/<child>/<region>.",

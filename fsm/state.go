@@ -60,6 +60,7 @@ const (
 	stateExpired = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
 	stateKept    = "kept/"    // ‖ index: an entry that is needed for ever
 	stateErasure = "erasure/" // ‖ index: the texts that this entry erased
+	stateLasting = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
 	stateSweep   = "sweep"    // key at which [Machine.sweep] continues
 
 	stateRegionRules = "region-rules"

@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 
+	"github.com/fxamacker/cbor/v2"
+
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -17,6 +19,8 @@ import (
 const (
 	// GapsMax is the most gaps that the state keeps for one agent on one machine.
 	GapsMax = 128
+	// MachinesMax is the most machines that the state keeps for one agent. The agent chooses their ids.
+	MachinesMax = 32
 	// GapGraceMillis is how long late records may take to close a gap before the region reports it.
 	GapGraceMillis = 10 * minuteMillis
 	// GapReportedMillis is the age up to which the region reports a gap. The agent's record shows older ones too.
@@ -78,8 +82,14 @@ func (m *Machine) countSerial(eval *evaluation) error {
 	id := numberingID(eval.sender.agent.ID, s.machine)
 	key := stateKeyOf(stateNumbering, id)
 	numbering := outcome.Numbering{AgentID: eval.sender.agent.ID, Machine: s.machine, Series: s.series}
-	if _, err := load(m.enc, m.txn, key, &numbering); err != nil {
+	known, err := load(m.enc, m.txn, key, &numbering)
+	if err != nil {
 		return err
+	}
+	if !known {
+		if hasRoom, err := m.makeRoomForMachine(eval); err != nil || !hasRoom {
+			return err
+		}
 	}
 
 	listedUnder := newestGap(&numbering)
@@ -94,6 +104,55 @@ func (m *Machine) countSerial(eval *evaluation) error {
 		}
 	}
 	return save(m.enc, m.txn, key, &numbering)
+}
+
+// numberingSummary is an [outcome.Numbering] whose gaps are not decoded.
+type numberingSummary struct {
+	_                                struct{} `cbor:",toarray"`
+	AgentID, Machine, Series, Former string
+	Highest                          int64
+	HeardAt                          outcome.Time
+	Gaps                             cbor.RawMessage
+}
+
+// makeRoomForMachine forgets the machine that has been silent longest, if the sender has [MachinesMax]. If that one
+// returns, its earlier records are reported as missing.
+//
+// New machines must not push out a gap that is still to be reported. They are not noted until it is old enough.
+func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error) {
+	var oldest numberingSummary
+	count := 0
+	lower, upper := stateRange(stateNumbering + numberingID(eval.sender.agent.ID, ""))
+	err = m.txn.Scan(m.st, lower, upper, func(_, value []byte) error {
+		var machine numberingSummary
+		if err := m.enc.dec.Unmarshal(value, &machine); err != nil {
+			return err
+		}
+
+		if count == 0 || machine.HeardAt < oldest.HeardAt {
+			oldest = machine
+		}
+		count++
+		return nil
+	})
+	if err != nil || count < MachinesMax {
+		return true, err
+	}
+
+	id := numberingID(oldest.AgentID, oldest.Machine)
+	numbering, err := record[outcome.Numbering](m.enc, m.txn, stateKeyOf(stateNumbering, id), "numbering")
+	if err != nil {
+		return false, err
+	}
+
+	gap := newestGap(numbering)
+	if gap != 0 && eval.at.clock-int64(gap) <= GapReportedMillis {
+		return false, nil
+	}
+
+	m.txn.Delete(stateKeyOf(stateNumbering, id))
+	m.txn.Delete(gapKey(gap, id))
+	return true, nil
 }
 
 // newestGap returns when the newest gap was noticed, or 0 if there is none.

@@ -50,6 +50,7 @@ func (n *numberer) gaps(machine string) []outcome.RecordGap {
 func TestGapsAreExactlyTheMissingNumbers(t *testing.T) {
 	n := newNumberer(t)
 	rapid.Check(t, func(t *rapid.T) {
+		n.now += fsm.GapReportedMillis + 1 // so that earlier machines can make room
 		machine := fmt.Sprint("m", n.sessions)
 		sent := rapid.SliceOfN(rapid.Int64Range(1, 12), 1, 12).Draw(t, "numbers")
 		for _, number := range sent {
@@ -136,4 +137,37 @@ func TestNumberingHasLimitedSize(t *testing.T) {
 	if gaps := n.gaps("laptop"); len(gaps) != fsm.GapsMax || gaps[len(gaps)-1].Last != 999 {
 		t.Errorf("a day later, the gaps are %+v, want that the new one replaces the oldest", gaps)
 	}
+}
+
+func TestAnAgentHasALimitedNumberOfMachines(t *testing.T) {
+	n := newNumberer(t)
+	wantMachines := func(when, has, lacks string) {
+		t.Helper()
+		all, err := n.view().Numberings("alice", fsm.PageMax)
+		knows := func(id string) bool {
+			return slices.ContainsFunc(all, func(m outcome.Numbering) bool { return m.Machine == id })
+		}
+		if err != nil || len(all) != fsm.MachinesMax || !knows(has) || knows(lacks) {
+			t.Errorf("%s, the machines are %+v (%v), want %d with %s and without %s", when, all, err, fsm.MachinesMax, has, lacks)
+		}
+	}
+
+	n.send(pci.Success, "with-gap", "a", 2)
+	for i := 1; i < fsm.MachinesMax; i++ {
+		n.now++
+		n.send(pci.Success, fmt.Sprint("m", i), "a", 1)
+	}
+	n.send(pci.Success, "new", "a", 1)
+	wantMachines("while the oldest machine's gap is reported", "with-gap", "new")
+
+	n.now += fsm.GapReportedMillis
+	n.send(pci.Success, "new", "a", 2)
+	wantMachines("a day later", "new", "with-gap")
+	if gaps := n.gaps("new"); len(gaps) != 1 || n.count([]byte("Sgap/")) != 1 {
+		t.Errorf("the new machine has the gaps %+v, want only its first record, which was not noted", gaps)
+	}
+
+	n.send(pci.Success, "newer", "a", 1)
+	wantMachines("after another one", "newer", "m1")
+	n.checked()
 }

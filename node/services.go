@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 )
@@ -179,7 +181,33 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Decided,
 	if err := n.Failure(); err != nil {
 		return submit.Decided{}, errors.Join(region.ErrFailed, err)
 	}
+	if reject := n.checkFitsParent(document); reject != nil {
+		return submit.Decided{Reject: reject}, nil
+	}
 	return n.queue.Adopt(ctx, raw, document)
+}
+
+// checkFitsParent refuses a document that this federation's parent could not follow. The state machine cannot do that,
+// because the parent is a setting of the node.
+func (n *Node) checkFitsParent(document []byte) *pci.Reject {
+	if len(n.cfg.Parent.URLs) == 0 {
+		return nil
+	}
+
+	// The sender is not verified yet, so the size comes first. The state machine reports a malformed document.
+	fits := len(document) <= fsm.ChildDocumentBytesMax
+	if fits {
+		next, err := federation.Parse(document)
+		fits = err != nil || fsm.FitsParent(next)
+	}
+	if fits {
+		return nil
+	}
+
+	return &pci.Reject{Code: pci.RejectSchema, Detail: fmt.Sprintf(
+		"the document would end the anchors of all regions, because a parent follows only documents of at most "+
+			"%d regions and %d bytes: make it smaller, or start this node without --parent",
+		fsm.ChildRegionsMax, fsm.ChildDocumentBytesMax)}
 }
 
 // proposer returns this node's Raft, or nil on a member.

@@ -14,8 +14,11 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -204,4 +207,30 @@ func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The parent takes versions only in order, so one document that is too large would end all anchors.
+func TestAChildAdoptsNoDocumentThatItsParentCannotFollow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, child := anchoredPair(t, oneVoter(), oneVoter())
+		next := child.Fed.Next(func(d *federation.Document) {
+			d.Constitution.Labels = map[string][]string{}
+			for label := range 4 {
+				for pattern := range 64 {
+					name := fmt.Sprint("label", label)
+					d.Constitution.Labels[name] = append(d.Constitution.Labels[name], fmt.Sprintf("%0200d", pattern))
+				}
+			}
+		})
+
+		var proof *pci.Envelope
+		child.byOperator("a", func(operator *fsmtest.Sender) {
+			proof = operator.Sign(action.FederationAdopt, next.Adopts(), "")
+		})
+		got, err := child.leader("a").Running().Adopt(t.Context(), proof.Canonical(), next.Document.Canonical())
+		if err != nil || got.Reject == nil || !strings.Contains(got.Reject.Detail, "would end the anchors") {
+			t.Errorf("a document of %d bytes gives %+v (%v), want a refusal", len(next.Document.Canonical()), got, err)
+		}
+		child.reachesRoot("a", time.Minute)
+	})
 }

@@ -159,6 +159,12 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	}
 
 	at := slices.IndexFunc(child.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })
+	if at < 0 && len(child.Regions) == fsm.ChildRegionsEverMax {
+		return nil, nil, failf(http.StatusForbidden,
+			"Only the first %d regions of child %q can anchor, and region %q is not one of them. "+
+				"Register the child under a new name with `bizra federation child add`, and set --parent-name.",
+			fsm.ChildRegionsEverMax, name, format.Clip(region, 64))
+	}
 	if at < 0 || !v.IsChildKey(name, region, key) {
 		f := failf(http.StatusForbidden,
 			"Version %d of the document of child %q does not list this cosign key for region %q. "+

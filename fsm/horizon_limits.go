@@ -1,0 +1,68 @@
+package fsm
+
+import (
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/pci"
+)
+
+// A record that outlives the horizon stays on each node of the region, in each mirror and in each snapshot. So each
+// kind has a limit of size and one of number; docs/reference/protocol.md lists them. This file has the limits that
+// do not follow from the form of an action, or from the limit of another kind.
+
+const (
+	// MemoryProofBytesMax limits the envelope of memory.store, of which the state keeps a copy. The fields of the
+	// largest memory leave room for some conditions in data.cleared.
+	MemoryProofBytesMax = 4 << 10
+
+	// LastingRecordsMax limits the records that one operator key or one invitation adds, and the agents that register
+	// themselves. The limit is for each key, so a thief cannot use up that of the other operators.
+	LastingRecordsMax = 1_000_000
+)
+
+// checkKeptSize denies a proof that is too large for the state to keep.
+func checkKeptSize(env *pci.Envelope) error {
+	size := len(env.Canonical())
+	if env.Payload.Action != action.MemoryStore || size <= MemoryProofBytesMax {
+		return nil
+	}
+	return pci.Rejectf(pci.RejectSchema,
+		"the proof has %d bytes, and one of memory.store has at most %d: name fewer conditions in data.cleared",
+		size, MemoryProofBytesMax)
+}
+
+// lastingRecords returns how many records of an action count against [LastingRecordsMax]. Revocations do not count:
+// they must always be possible, and there is at most one for each record that counted.
+func (a *parsedAction) lastingRecords() int64 {
+	switch a.name {
+	case action.AgentRegister, action.TextErase, action.RegionVoter, action.ChildRegister,
+		action.AccessInvite, action.AccessJoin:
+		return 1
+	case action.AccessGrant:
+		return int64(len(a.access.Batch.Add))
+	default:
+		return 0
+	}
+}
+
+// countLasting counts the records that an accepted proof has added, or denies it if its sender has too many.
+func (m *Machine) countLasting(eval *evaluation) error {
+	added := eval.act.lastingRecords()
+	party := eval.env.Sender.PublicKey[:]
+	if eval.sender.newcomer {
+		added = 1
+		party = nil // anybody can make another key
+	}
+	if added == 0 {
+		return nil
+	}
+
+	var count int64
+	key := stateKeyOf(stateLasting, string(party))
+	if _, err := load(m.enc, m.scratch, key, &count); err != nil {
+		return err
+	}
+	if count+added > LastingRecordsMax {
+		return refuse(pci.RejectInvariantFailed, reasonLastingFull)
+	}
+	return save(m.enc, m.scratch, key, count+added)
+}
