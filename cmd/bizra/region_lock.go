@@ -15,6 +15,7 @@ import (
 )
 
 type regionLockOptions struct {
+	clientOptions
 	operatorOptions
 
 	checkpoint string
@@ -57,7 +58,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		return usagef("--confirm is empty: give SIZE:ROOT of a certificate")
 	}
 
-	region, err := opts.dial(cmd)
+	region, err := opts.dial(cmd, readRetriesMax)
 	if err != nil {
 		return err
 	}
