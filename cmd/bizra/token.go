@@ -49,7 +49,8 @@ Whatever the role, proofs, approvals and changes must be signed.
 
 A token for models stays on this machine, and is printed in the variables that OpenAI's and Anthropic's clients read.
 The guard judges its tool calls as if they ran in --folder. With --passthrough, the client keeps its own API key or
-login for one backend, which has "key: passthrough" in models.yaml.`,
+login for one backend, which has "key: passthrough" in models.yaml. Only a token with --shared-storage can use files,
+responses and conversations that a backend stores. It can then read and delete those of all other tokens too.`,
 		Example: `  bizra token create --name prometheus --role agent > token
   bizra token create --name auditor --role reader --valid 7d
   eval "$(bizra token create --role models --name my-agent --folder ~/shop)"`,
@@ -74,11 +75,13 @@ login for one backend, which has "key: passthrough" in models.yaml.`,
 	flags.StringVar(&opts.models.folder, "folder", ".", "for models: folder in which the agent works")
 	flags.StringVar(&opts.models.passthrough, "passthrough", "",
 		"for models: the backend that gets the client's own credentials")
+	flags.BoolVar(&opts.models.sharedStorage, "shared-storage", false,
+		"for models: allow the files, responses and conversations that backends store, of all tokens")
 	return cmd
 }
 
 func (opts *tokenCreateOptions) run(cmd *cobra.Command, args []string) error {
-	unfit := []string{"folder", "passthrough"}
+	unfit := []string{"folder", "passthrough", "shared-storage"}
 	if opts.role == roleModels {
 		unfit = []string{"valid", "hash", "holder", "cosigner"}
 	}

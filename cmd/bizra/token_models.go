@@ -19,8 +19,9 @@ import (
 const roleModels = "models"
 
 type modelsTokenOptions struct {
-	folder      string
-	passthrough string
+	folder        string
+	passthrough   string
+	sharedStorage bool
 }
 
 func listGatewayTokens(cmd *cobra.Command) error {
@@ -31,10 +32,10 @@ func listGatewayTokens(cmd *cobra.Command) error {
 
 	tokens := gateway.Tokens(string(dir))
 	return show(cmd, tokens, func(w io.Writer) {
-		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tPASSTHROUGH")
+		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tSHARED STORAGE\tPASSTHROUGH")
 		for _, t := range tokens {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.Passthrough)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%t\t%s\n",
+				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.SharedStorage, t.Passthrough)
 		}
 	})
 }
@@ -82,7 +83,12 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 		return err
 	}
 
-	t := &gateway.Token{Agent: agent, Folder: opts.folder, Passthrough: opts.passthrough}
+	t := &gateway.Token{
+		Agent:         agent,
+		Folder:        opts.folder,
+		Passthrough:   opts.passthrough,
+		SharedStorage: opts.sharedStorage,
+	}
 	if t.Passthrough != "" && config.Backends[t.Passthrough].Key != models.Passthrough {
 		return usagef("--passthrough %q: name a backend that has `key: passthrough` in models.yaml", t.Passthrough)
 	}

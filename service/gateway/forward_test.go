@@ -52,6 +52,7 @@ func TestPinnedConversationStaysWithItsBackend(t *testing.T) {
 	a := newStandIn(t, func(w http.ResponseWriter, r *http.Request) { answers(int(status.Load()), chatAnswer)(w, r) })
 	b := newStandIn(t, answers(200, chatAnswer))
 	h := twoInARow(t, a, b)
+	h.allowStorage()
 	h.expect(503, pathMessages, pinned)
 	h.expect(503, "/v1/responses", `{"model":"both","previous_response_id":"resp_1"}`)
 	if b.count() != 0 {

@@ -276,6 +276,10 @@ func (g *gateway) receive(ex *exchange) {
 		ex.refuse(http.StatusRequestEntityTooLarge, "%v", err)
 	case err != nil:
 		ex.refuse(http.StatusBadRequest, "%v", err)
+	case !ex.token.SharedStorage && ex.usesStorage(ex.request):
+		ex.refuse(http.StatusForbidden, "the request uses files, responses or conversations that a backend stores, "+
+			"and all tokens share those: send the content itself, "+
+			"or use a token from `bizra token create --role models --shared-storage`")
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		connlimit.Busy(ex.r)

@@ -136,6 +136,14 @@ func newHarness(t *testing.T, config string, args ...any) *harness {
 	return h
 }
 
+// allowStorage replaces the client's token by one with [Token.SharedStorage].
+func (h *harness) allowStorage() {
+	h.t.Helper()
+	secret, err := AddToken(h.governor, &Token{Agent: "storer", Folder: h.t.TempDir(), SharedStorage: true})
+	noError(h.t, err)
+	h.secret = secret
+}
+
 // twoInARow returns a gateway whose alias "both" leads to a, and then to b.
 func twoInARow(t *testing.T, a, b *standIn) *harness {
 	t.Helper()

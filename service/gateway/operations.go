@@ -12,7 +12,11 @@ import (
 	"github.com/bizra/bizra/service/models/dialect"
 )
 
-const freeConversations = "conversations"
+// Values of [operation.free] that the gateway tells apart.
+const (
+	freeConversations = "conversations"
+	freeModerations   = "moderations"
+)
 
 // operation is a kind of request that the gateway forwards. Each is judged and recorded.
 type operation struct {
@@ -44,7 +48,7 @@ func operations() []operation {
 		unread("DELETE /v1/responses/*", dialect.Responses, "stored_answer"),
 		unread("POST /v1/conversations", dialect.Responses, freeConversations),
 		unread("* /v1/conversations/*", dialect.Responses, freeConversations),
-		unread("POST /v1/moderations", dialect.Chat, "moderations"),
+		unread("POST /v1/moderations", dialect.Chat, freeModerations),
 		unread("POST /v1/files", "", "files"),
 		unread("GET /v1/files/*", "", "files"),
 		unread("GET /v1/files/*/content", "", "files"),
@@ -90,6 +94,14 @@ func (o operation) readRequest(body []byte) (*dialect.Request, error) {
 		}
 	}
 	return dialect.Unread(o.api, models.NoModel, body), nil
+}
+
+// usesStorage reports whether a request stores, reads or deletes an object at a backend, or names one in its body.
+func (o operation) usesStorage(request *dialect.Request) bool {
+	if o.noModel {
+		return o.free != freeModerations // so a new operation whose body is not read needs the permission
+	}
+	return request.NamesStoredObject()
 }
 
 // hasSecretInURL reports whether a backend would get a secret or the client's token as an id or a parameter. The rules

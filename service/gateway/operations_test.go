@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 )
 
@@ -54,6 +55,7 @@ func TestOtherRoutesAreJudgedAndRecorded(t *testing.T) {
 	b := httptest.NewServer(answers(200, answer))
 	defer b.Close()
 	h := newHarness(t, oneProvider, b.URL)
+	h.allowStorage()
 
 	for _, c := range []struct {
 		path, body, api string
@@ -89,6 +91,7 @@ func TestAnUploadGoesOnlyToTheNamedBackend(t *testing.T) {
 	a := newStandIn(t, answers(200, strings.Repeat(" ", bodyBytesMax+1)))
 	b := newStandIn(t, answers(201, "{}"))
 	h := twoInARow(t, a, b)
+	h.allowStorage()
 
 	const form = "multipart/form-data; boundary=x"
 	h.expect(400, "/v1/files", "text")
@@ -120,6 +123,7 @@ func TestTheRecordOfADownloadHasItsID(t *testing.T) {
 	b := httptest.NewServer(answers(200, "{}"))
 	defer b.Close()
 	h := newHarness(t, oneProvider, b.URL)
+	h.allowStorage()
 
 	const path = "/v1/files/file_011CNha8iCJcU1wXNR6q4V8w/content"
 	_, header := h.expect(200, path, "")
@@ -139,9 +143,61 @@ func TestAWebsiteAtTheRootIsNoBackend(t *testing.T) {
 	b := httptest.NewServer(routes)
 	defer b.Close()
 	h := newHarness(t, oneProvider, b.URL)
+	h.allowStorage()
 
 	h.expect(404, "/v1/files/payroll", "")
 	for _, path := range []string{pathChat, "/v1/responses", "/v1/embeddings"} {
 		h.expect(404, path, question("m", ""))
+	}
+}
+
+func TestStoredObjectsNeedAPermission(t *testing.T) {
+	var reached atomic.Int64
+	b := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		reached.Add(1)
+		answers(200, "{}")(w, r)
+	}))
+	defer b.Close()
+	h := newHarness(t, oneProvider, b.URL)
+
+	send := func(secret, route, body string) (status int, forwarded bool) {
+		method, path, _ := strings.Cut(route, " ")
+		request, err := http.NewRequestWithContext(t.Context(), method, h.url+path, strings.NewReader(body))
+		noError(t, err)
+		request.Header.Set(HeaderToken, secret)
+
+		before := reached.Load()
+		response, err := h.client.Do(request)
+		noError(t, err)
+		noError(t, response.Body.Close())
+		return response.StatusCode, reached.Load() > before
+	}
+
+	plain := h.secret
+	h.allowStorage()
+	const document = `"messages":[{"role":"user","content":[{"type":"document","source":{"file_id":"file_1"}}]}]}`
+	for route, body := range map[string]string{
+		"GET /v1/responses/resp_1":        "",
+		"DELETE /v1/responses/resp_1":     "",
+		"POST /v1/conversations":          `{"items":[{"id":"msg_1"}]}`,
+		"GET /v1/conversations/conv_1":    "",
+		"POST /v1/conversations/conv_1":   `{"metadata":{}}`,
+		"DELETE /v1/conversations/conv_1": "",
+		"GET /v1/files/file_1":            "",
+		"GET /v1/files/file_1/content":    "",
+		"DELETE /v1/files/file_1":         "",
+		"POST /v1/responses":              `{"model":"m","previous_response_id":"resp_1"}`,
+		"POST /v1/responses/compact":      `{"model":"m","input":[{"id":"msg_1"}]}`,
+		"POST /v1/responses/input_tokens": `{"model":"m","conversation":"conv_1"}`,
+		"POST /v1/chat/completions":       `{"model":"m",` + document,
+		"POST /v1/messages":               `{"model":"m",` + document,
+		"POST /v1/messages/count_tokens":  `{"model":"m",` + document,
+	} {
+		if status, forwarded := send(plain, route, body); status != http.StatusForbidden || forwarded {
+			t.Errorf("%s without the permission: got %d, forwarded: %t; want only 403", route, status, forwarded)
+		}
+		if status, forwarded := send(h.secret, route, body); !forwarded {
+			t.Errorf("%s with the permission: got %d, and the backend got nothing", route, status)
+		}
 	}
 }

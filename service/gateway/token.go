@@ -34,6 +34,10 @@ type Token struct {
 	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
 	Created     time.Time `json:"created"`
 
+	// SharedStorage lets the client use what backends store: files, responses and conversations. All tokens share a
+	// backend's key, so that includes what other tokens have stored.
+	SharedStorage bool `json:"shared_storage,omitempty"`
+
 	path string
 }
 

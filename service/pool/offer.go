@@ -117,7 +117,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	case req.NamesURLOrFile() || hasMember(all, refersOutside):
 		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: "+
 			"send the content itself")
-	case req.Pinned:
+	case req.Pinned || req.NamesStoredObject():
 		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or "+
 			"signed: start a new conversation")
 	case req.Choices > 1:

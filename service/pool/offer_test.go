@@ -106,6 +106,7 @@ func TestRequestsThatAProviderRefuses(t *testing.T) {
 		{dialect.Chat, `{"model":"m","n":2}`, "one choice"},
 		{dialect.Responses, `{"model":"m","previous_response_id":"r"}`, `"previous_response_id"`},
 		{dialect.Responses, `{"model":"m","input":[{"type":"item_reference","id":"r"}]}`, "stored"},
+		{dialect.Responses, `{"model":"m","input":[{"id":"r"}]}`, "stored"},
 		{dialect.Responses, `{"model":"m","tools":[{"type":"code_interpreter"}]}`, "no tools at the provider"},
 		{
 			dialect.Responses, `{"model":"m","tools":[{"type":"function","TYPE":["web_search"]}]}`,
