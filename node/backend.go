@@ -249,3 +249,7 @@ func (b backend) Network(onlySamples bool) *wire.Network { return b.n.status.Net
 func (b backend) Reachability(ctx context.Context) (*wire.Reachability, error) {
 	return b.n.status.Reachability(ctx), ctx.Err()
 }
+
+func (b backend) Purge(ctx context.Context, region string) (wire.SetAside, error) {
+	return b.n.Purge(ctx, region)
+}

@@ -120,12 +120,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 		name := was.Regions[i].Name
 		if folder := home.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
-			if err := n.stateSync(name, n.home.Path(folder), true).Abandon(); err != nil {
-				n.log.Warn("cannot remove the state sync of a ledger that has ended", "region", name, "error", err)
-			}
-			if err := n.removeLedger(folder); err != nil {
-				n.log.Warn("cannot remove the mirror of a ledger that has ended", "region", name, "error", err)
-			}
+			n.retireMirror(name, folder)
 		}
 	}
 
@@ -158,7 +153,7 @@ func (n *Node) keepMirror(region string, v *fsm.View) (int64, error) {
 
 // pauseMirror implements follow.CopiesConfig.Pause.
 func (n *Node) pauseMirror(region string) string {
-	return follow.PauseReason(region, n.mirrorFolder(region), n.state, n.freeBytes)
+	return follow.PauseReason(region, n.mirrorFolder(region), n.pruner.Aside.Bytes(region), n.state, n.freeBytes)
 }
 
 func (n *Node) freeBytes() (int64, error) {

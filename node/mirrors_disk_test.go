@@ -86,6 +86,10 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	if st := awaitRegion(t, b, "b has copied a anew", has(size)); st.Rebuilt != 1 {
 		t.Errorf("a damaged mirror was used: %+v", st)
 	}
+	b.Prune(t.Context())
+	if aside, _ := filepath.Glob(filepath.Join(homeB, home.FolderSetAside, "a@*")); len(aside) != 1 {
+		t.Errorf("the stores %q are set aside, want the damaged mirror", aside)
+	}
 
 	// If attestation cannot read a mirror, the mirror is checked and the node continues.
 	reading := b.ReadMirror("a", func(*fsm.View) error { return errors.New("checksum mismatch") })

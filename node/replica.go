@@ -83,7 +83,8 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 
 	cfg.VerifyState = n.state.verify
-	cfg.SetsAside = n.state.setsAside
+	cfg.LosesEntries = n.state.losesEntries
+	cfg.SetAside = func(dir string) error { return n.setAside(n.home.Identity.Region, dir) }
 	cfg.AskPeer = n.asker.Peer
 	cfg.Wall = n.cfg.Env.Wall
 	cfg.OnFailure = n.fail
@@ -267,6 +268,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 		Learn:    p2p.AddressRecorder(n.host),
 		Logger:   n.log,
 	}))
+	n.retireEndedMirrors()
 	n.startMirrors()
 	return n.startAttest(replica)
 }
@@ -293,8 +295,8 @@ func (n *Node) serveKeys() error {
 	return nil
 }
 
-// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It discards the member's
-// state and starts Raft, which gets all entries again.
+// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It sets the member's
+// state aside and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.region.Load() != nil {
 		return nil // repeated call
@@ -304,13 +306,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return err
 	}
 
-	if err := n.discardMemberState(); err != nil {
-		return err
-	}
-	if err := n.removeLedger(home.FolderFollow); err != nil {
-		return err
-	}
-	if err := n.memberSync().Abandon(); err != nil {
+	if err := n.retireStore(n.home.Identity.Region, n.home.Path(home.FolderFollow)); err != nil {
 		return err
 	}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -26,7 +27,22 @@ func (n *Node) openRetention() error {
 		return err
 	}
 
-	n.pruner = &retention.Pruner{Keep: n.cfg.Keep, Archive: n.cfg.Archive, Log: n.log}
+	aside, err := retention.OpenAside(n.home.Path(home.FolderSetAside), n.cfg.Env.RemoveStore, n.log)
+	if err != nil {
+		return err
+	}
+
+	n.pruner = &retention.Pruner{
+		Keep:        n.cfg.Keep,
+		Archive:     n.cfg.Archive,
+		Journal:     n.home.Path(home.FileRetention),
+		Aside:       aside,
+		Wall:        n.cfg.Env.Wall,
+		HistoryDays: n.historyDays,
+		ReadStore:   n.readStore,
+		Attested:    n.attestedIn,
+		Log:         n.log,
+	}
 	if n.cfg.HTTP == HTTPInMemory || n.cfg.HTTP == HTTPDisabled {
 		return nil // one of many nodes in a process, which share their metrics and have no real disk
 	}
@@ -66,15 +82,13 @@ func (n *Node) startRetention() error {
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
-	votes := n.runsRaft()
-	ledgers := n.prunedLedgers(votes)
-	for i := range ledgers {
-		n.removeRefetched(&ledgers[i])
-	}
-
-	n.pruner.Run(ctx, votes, ledgers)
+	// A voter that has not started Raft yet must not get a member's retention period.
+	votes := n.runsRaft() || n.home.Votes()
+	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
 	return n.pruner.Progress().RetentionStatus
 }
+
+func (n *Node) historyDays() int { return int(n.Document().Constitution.Limits.HistoryDays) }
 
 // measureHome returns the delay until the next call.
 func (n *Node) measureHome() time.Duration {
@@ -92,10 +106,12 @@ func (n *Node) measureHome() time.Duration {
 func (n *Node) addRetention(s *wire.Status) {
 	progress := n.pruner.Progress()
 	s.Retention = progress.RetentionStatus
+	s.SetAside = n.pruner.Aside.List()
 
-	// The days come from the document, because a member has no ledger during state sync.
+	// The last round may have been before a change of the node's role or document, or there was none yet.
+	s.Retention.KeepDays = 0
 	if n.cfg.Keep.Prunes(n.home.Votes()) {
-		s.Retention.KeepDays = max(int(n.cfg.Keep), int(n.Document().Constitution.Limits.HistoryDays))
+		s.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
 	}
 
 	if n.meter == nil {
@@ -128,8 +144,14 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 			{Name: wire.WaitsForArchive, Reached: n.archived}, // last, because it reads every entry
 		},
 		FindArchive: n.findArchive,
-		Trim:        n.trim,
+		TrimIndex:   n.trimIndex,
+		TrimTexts:   n.trimTexts,
 	}}
+
+	lacksArchive := votes && n.cfg.Keep.CheckArchive(n.cfg.Archive) != nil
+	if n.cfg.archiveFolder() != "" || lacksArchive {
+		ledgers[0].Archived = n.archived
+	}
 
 	for _, region := range n.access.ForeignRegions() {
 		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
@@ -138,12 +160,6 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 		}
 	}
 	return ledgers
-}
-
-// removeLedger removes the store in a folder of the home, with its snapshots.
-func (n *Node) removeLedger(folder string) error {
-	dir := n.home.Path(folder)
-	return errors.Join(n.cfg.Env.RemoveStore(dir), n.cfg.Env.RemoveStore(snapshot.DirOf(dir)))
 }
 
 // Prune is [fsm.Machine.Prune] of the current machine.
@@ -233,13 +249,18 @@ func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
 	return to, nil
 }
 
-// trim deletes the calls and texts of pruned entries.
-func (n *Node) trim(ctx context.Context, first int64) (err error) {
+// trimIndex deletes the calls of pruned entries.
+func (n *Node) trimIndex(ctx context.Context, first int64) error {
 	if index := n.activity.Load(); index != nil {
-		err = index.PruneBefore(ctx, first)
+		return index.PruneBefore(ctx, first)
 	}
+	return nil
+}
+
+// trimTexts deletes the texts of pruned entries.
+func (n *Node) trimTexts(ctx context.Context, first int64) error {
 	if voter := n.region.Load(); voter != nil {
-		err = errors.Join(err, voter.PruneTexts(ctx, first))
+		return voter.PruneTexts(ctx, first)
 	}
-	return err
+	return nil
 }

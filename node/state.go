@@ -163,13 +163,8 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 	return applied, errors.Join(err, st.Close())
 }
 
-// setsAside reports whether the verified state lacks entries of the old one, though this voter was told to keep all.
-func (s *state) setsAside(old fsm.ViewOpener) (bool, error) {
-	const votes = true
-	if s.node.cfg.Keep.Prunes(votes) {
-		return false, nil
-	}
-
+// losesEntries reports whether the verified state lacks entries of the old one.
+func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	return fsm.Query(old, func(v *fsm.View) (bool, error) {
 		first, err1 := v.Ledger().First()
 		size, err2 := v.Ledger().Size()

@@ -7,7 +7,6 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/retention"
 )
 
 // snapshots returns the snapshots of this node's own ledger.
@@ -42,6 +41,7 @@ func (n *Node) stateSync(region, dir string, votes bool) *follow.StateSync {
 			return n.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: n.log})
 		},
 		RemoveStore: n.cfg.Env.RemoveStore,
+		SetAside:    func(dir string) error { return n.setAside(region, dir) },
 		Machine:     func() fsm.Config { return n.replicaConfig(region) },
 		FreeBytes:   n.freeBytes,
 		KeepAll:     !n.cfg.Keep.Prunes(votes),
@@ -52,34 +52,4 @@ func (n *Node) stateSync(region, dir string, votes bool) *follow.StateSync {
 // replicaConfig configures a state machine beside the node's own: a mirror, or one that state sync builds.
 func (n *Node) replicaConfig(region string) fsm.Config {
 	return fsm.Config{Region: region, Own: n.Document(), StateVersions: n.cfg.StateVersions}
-}
-
-// discardMemberState makes room for a member's next state, or for that of a voter.
-func (n *Node) discardMemberState() error {
-	if sync := n.memberSync(); sync != nil {
-		return sync.Discard()
-	}
-	return n.cfg.Env.RemoveStore(n.home.Path(home.FolderFollow))
-}
-
-func (n *Node) discardMirror(region string) error {
-	if sync := n.mirrorSync(region); sync != nil {
-		return sync.Discard()
-	}
-	return n.cfg.Env.RemoveStore(n.mirrorFolder(region))
-}
-
-// removeRefetched removes the discarded stores whose entries a ledger has again.
-func (n *Node) removeRefetched(of *retention.Ledger) {
-	sync := n.memberSync()
-	if of.Region != n.home.Identity.Region {
-		sync = n.mirrorSync(of.Region)
-	}
-	if sync == nil {
-		return
-	}
-
-	if err := sync.RemoveRefetched(of.State); err != nil {
-		n.log.Warn("cannot remove a discarded ledger", "region", of.Region, "error", err)
-	}
 }

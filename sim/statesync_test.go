@@ -41,14 +41,7 @@ func (w *World) outliveATile(t *testing.T, days int) {
 	noError(t, err)
 
 	for range days {
-		w.leap(24 * time.Hour)
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		w.quiet(t, time.Second)
-		for _, n := range w.All() {
-			if up := n.Running(); up != nil {
-				up.Prune(t.Context())
-			}
-		}
+		w.passDay(t)
 	}
 
 	noError(t, w.Leader("a").Running().Read(func(v *fsm.View) error {

@@ -7,5 +7,6 @@ func newLedgerCommand() *cobra.Command {
 		`  bizra ledger watch
   bizra ledger audit
   bizra ledger backup --out /backups/eu`,
-		newEventsCommand(), newAuditCommand(), newBackupCommand(), newRestoreCommand(), newTextEraseCommand())
+		newEventsCommand(), newAuditCommand(), newBackupCommand(), newRestoreCommand(), newTextEraseCommand(),
+		newPurgeCommand())
 }

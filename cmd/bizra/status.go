@@ -107,6 +107,10 @@ func printStatus(out io.Writer, status *client.Status) {
 		printDisk(columns, status)
 	}
 	fmt.Fprintf(columns, "keeps\t%s\n", visible(page.RetentionText(status)))
+	for _, aside := range status.SetAside {
+		fmt.Fprintf(columns, "set aside\t%s; delete with %s\n",
+			visible(page.SetAsideText(aside)), visible(page.PurgeCommand(aside)))
+	}
 
 	printVoters(columns, status)
 	printAttestation(columns, status)

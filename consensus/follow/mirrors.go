@@ -49,6 +49,21 @@ func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	return &storedMirror{fsm.Stored{Machine: m, Store: st}, cfg}, nil
 }
 
+// ReadStore calls read with the ledger in a store that nobody follows, and then closes the store. A panic becomes an
+// error, because the store may be one whose mirror has panicked.
+func ReadStore(st store.Store, cfg fsm.Config, read func(*fsm.View) error) error {
+	err := recovering(func() error {
+		machine, err := fsm.Open(st, cfg)
+		if err != nil {
+			return err
+		}
+
+		err = fsm.WithView(machine, read)
+		return errors.Join(err, machine.Close())
+	})
+	return errors.Join(err, st.Close())
+}
+
 // unusable wraps an error with [ErrMirrorUnusable], unless this machine has run out of resources.
 func unusable(err error) error {
 	for _, passing := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT} {
@@ -85,7 +100,7 @@ type MirrorsConfig struct {
 	Regions []string // whose ledgers to mirror
 	// Open opens the mirror of a region, or creates an empty one. It is called concurrently for different regions.
 	Open func(region string) (MirrorReplica, error)
-	// Discard removes the data that Open opened. The mirror is closed.
+	// Discard sets aside the data that Open opened. The mirror is closed.
 	Discard func(region string) error
 	// Sync returns [Config.Sync] for the mirror of a region. It is called once for each, and may be nil.
 	Sync func(region string) *StateSync

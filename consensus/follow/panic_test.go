@@ -141,7 +141,14 @@ func TestAPanicInStateSyncLeavesNoImport(t *testing.T) {
 			}
 
 			v.start(time.Minute)
-			v.wantMirror(256, 0)
+			v.wantMirror(256, 1)
 		})
+	}
+}
+
+func TestAPanicWhileReadingAnOldStoreIsAnError(t *testing.T) {
+	err := ReadStore(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a"}, func(*fsm.View) error { panic("bug") })
+	if !isPanic(err) {
+		t.Errorf("got %v, want the panic as an error", err)
 	}
 }

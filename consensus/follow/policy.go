@@ -114,9 +114,10 @@ func shunned(own *fsm.View, region string) (bool, error) {
 }
 
 // PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
-// evidence against it, and a mirror that is larger than the free space that is left. So a region that records without
-// end cannot stop this region or the other mirrors.
-func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
+// evidence against it, and of a region that exceeds its disk quota: its mirror and the asideBytes of its earlier ones
+// may take as much as is still free. So a region that records or starts over without end cannot stop this region or the
+// other mirrors.
+func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
 	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return shunned(v, region) })
 	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two statements that contradict each other"
@@ -126,10 +127,17 @@ func PauseReason(region, dir string, own fsm.ViewOpener, freeBytes func() (int64
 	if err != nil {
 		return "" // the disk monitor reports this
 	}
-	if used := folderBytes(dir) + folderBytes(syncDirOf(dir)); used > free {
+
+	used := folderBytes(dir) + folderBytes(syncDirOf(dir))
+	switch {
+	case used+asideBytes <= free:
+		return ""
+	case asideBytes == 0:
 		return fmt.Sprintf("its mirror takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free>>20)
+	default:
+		return fmt.Sprintf("its mirror takes %d MiB, %d MiB are set aside, and %d MiB are free on this disk: "+
+			"make room, or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
 	}
-	return ""
 }
 
 // folderBytes returns the size of the files in a folder. It ignores files that are removed meanwhile.

@@ -70,6 +70,7 @@ func TestAMirrorThatLagsIsKept(t *testing.T) {
 // TestAMirrorLeavesRoom checks when the ledger of another region is no longer copied.
 func TestAMirrorLeavesRoom(t *testing.T) {
 	free := int64(200)
+	aside := map[string]int64{}
 	dir := t.TempDir()
 	for region, bytes := range map[string]int{"large": 150, "small": 50} {
 		if err := errors.Join(os.MkdirAll(filepath.Join(dir, region), 0o700), os.WriteFile(filepath.Join(dir, region, "1"), make([]byte, bytes), 0o600)); err != nil {
@@ -79,7 +80,8 @@ func TestAMirrorLeavesRoom(t *testing.T) {
 
 	stopped := func() (regions []string) {
 		for _, region := range []string{"large", "small"} {
-			if PauseReason(region, filepath.Join(dir, region), noState{}, func() (int64, error) { return free, nil }) != "" {
+			freeBytes := func() (int64, error) { return free, nil }
+			if PauseReason(region, filepath.Join(dir, region), aside[region], noState{}, freeBytes) != "" {
 				regions = append(regions, region)
 			}
 		}
@@ -92,5 +94,15 @@ func TestAMirrorLeavesRoom(t *testing.T) {
 	free = 100
 	if got := stopped(); !slices.Equal(got, []string{"large"}) {
 		t.Errorf("the mirrors of %v stop, want that of the region that takes too much", got)
+	}
+
+	aside["small"] = 50
+	if got := stopped(); !slices.Equal(got, []string{"large"}) {
+		t.Errorf("with a region exactly at its quota, the mirrors of %v stop, want only the large one", got)
+	}
+
+	aside["small"]++
+	if got := stopped(); !slices.Equal(got, []string{"large", "small"}) {
+		t.Errorf("with one more byte set aside, the mirrors of %v stop, want both", got)
 	}
 }

@@ -82,7 +82,7 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 }
 
 // waitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens to
-// a member whose region was recovered while it was away. State sync then keeps the old store, in case the peer lies.
+// a member whose region was recovered while it was away. If the peer lies, the old store is still set aside.
 func (f *Follower) waitedForSecondPeer(first peer.ID) bool {
 	if f.unconfirmed.size != f.at.size {
 		f.unconfirmed = lack{since: time.Now(), size: f.at.size}

@@ -112,8 +112,7 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 		return err
 	}
 
-	confirmed := a.follower.credible(a.follower.offering)
-	err = a.approve(a.follower.at.size, a.bound, confirmed)
+	err = a.approve(a.follower.at.size, a.bound)
 
 	// The import began under another lock, and has too few hashes for this one.
 	if errors.Is(err, errLockUnproven) {

@@ -75,7 +75,7 @@ func TestANewMirrorTakesASnapshotUnlessItCanKeepAll(t *testing.T) {
 }
 
 func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
-	for aside, keepAll := range []bool{false, true} {
+	for _, keepAll := range []bool{false, true} {
 		withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
 			v.keepAll = keepAll
 			v.voteAndLeave()
@@ -86,7 +86,7 @@ func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
 			mirror.ExpectCheckpoint(old)
 			o.days(1)
 			pass(time.Minute)
-			v.wantMirror(256, aside)
+			v.wantMirror(256, 1)
 
 			if status := mirror.Status(); status.Error != "" || status.LastError != "" {
 				t.Errorf("after a checkpoint whose seal is pruned, the status is %+v, want no error", status)
@@ -111,7 +111,7 @@ func TestAStandbySyncs(t *testing.T) {
 			cfg.LocalVoters = func() []peer.ID { return []peer.ID{"down", "a2"} }
 			cfg.Certified = func(string) int64 { return size }
 		})
-		v.wantMirror(256, 0)
+		v.wantMirror(256, 1)
 	})
 }
 
@@ -208,7 +208,7 @@ func TestASnapshotNeedsTheHashesOfTheLock(t *testing.T) {
 				v.told.mu.Unlock()
 				pass(2 * time.Minute)
 			}
-			v.wantMirror(256, 0)
+			v.wantMirror(256, 1)
 		})
 	}
 }
@@ -345,7 +345,7 @@ func TestAKillDuringTheSwapLosesNothing(t *testing.T) {
 				t.Fatalf("the follower ended with %v, want ErrSynced", err)
 			}
 
-			renames := [][2]string{{s.Dir, s.path(folderReplaced)}, {s.path(folderImporting), s.Dir}}
+			renames := [][2]string{{s.Dir, s.Dir + ".until-kill"}, {s.path(folderImporting), s.Dir}}
 			for _, names := range renames[:steps] {
 				noError(t, os.Rename(names[0], names[1]))
 			}
@@ -357,7 +357,7 @@ func TestAKillDuringTheSwapLosesNothing(t *testing.T) {
 			}))
 			o.days(1)
 			v.start(time.Second)
-			v.wantMirror(256, 0)
+			v.wantMirror(256, 1)
 		})
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
@@ -68,10 +67,10 @@ func (b bounds) unproven() error {
 //
 // A snapshot is usually older than the lock. It may enter the mirror then, because each vote and each handover needs a
 // proof from the lock, and so waits until the mirror has reached it.
-func (b bounds) check(imported *fsm.View) (proved bool, err error) {
+func (b bounds) check(imported *fsm.View) error {
 	lockErr := imported.Contains(b.lock)
 	if errors.Is(lockErr, fsm.ErrPruned) {
-		return false, b.unproven()
+		return b.unproven()
 	}
 
 	// The old store is set aside, and nothing is signed because of it. So it need not be comparable.
@@ -79,10 +78,10 @@ func (b bounds) check(imported *fsm.View) (proved bool, err error) {
 	for _, err := range []error{lockErr, heldErr} {
 		switch {
 		case errors.Is(err, fsm.ErrOtherRoot):
-			return false, fmt.Errorf("%w: %w, which was attested or voted for", ErrContradicted, err)
+			return fmt.Errorf("%w: %w, which was attested or voted for", ErrContradicted, err)
 		case err != nil && !fsm.IsUnproven(err):
-			return false, err
+			return err
 		}
 	}
-	return heldErr == nil || errors.Is(heldErr, ledger.ErrOutOfRange), nil
+	return nil
 }

@@ -1,6 +1,8 @@
 package follow
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -13,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -137,9 +140,26 @@ func (v *syncingVoter) machine() fsm.Config {
 
 func (v *syncingVoter) stateSync(string) *StateSync {
 	return &StateSync{
-		Dir: v.dir, OpenStore: v.open, RemoveStore: os.RemoveAll,
+		Dir: v.dir, OpenStore: v.open, RemoveStore: os.RemoveAll, SetAside: v.setAside,
 		FreeBytes: v.free, Machine: v.machine, KeepAll: v.keepAll, Logger: quiet(),
 	}
+}
+
+// setAside keeps a store beside the mirror, unless it is empty.
+func (v *syncingVoter) setAside(dir string) error {
+	st, err := v.open(dir)
+	if err != nil {
+		return err
+	}
+
+	size, err := ledger.View{Reader: st}.Size()
+	if err := errors.Join(err, st.Close()); err != nil {
+		return err
+	}
+	if size == 0 {
+		return os.RemoveAll(dir)
+	}
+	return os.Rename(dir, fmt.Sprint(dir, ".until-", size))
 }
 
 func (v *syncingVoter) configure(cfg *MirrorsConfig) {

@@ -2,9 +2,6 @@ package follow
 
 import (
 	"context"
-	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,7 +10,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -154,66 +150,4 @@ func TestHashesThatOnlyALiarHasDoNotStallStateSync(t *testing.T) {
 			t.Errorf("state sync began %d times, want once with the liar and once without", got)
 		}
 	})
-}
-
-func TestANodeThatKeepsAllDiscardsOnlyWhatItGetsAgain(t *testing.T) {
-	withVoter(t, func(t *testing.T, o *agingOrigin, v *syncingVoter) {
-		v.keepAll = true
-		rebuild := func(wantAside int) {
-			t.Helper()
-			v.stop()
-			s := v.stateSync("a")
-			noError(t, s.Discard())
-			if _, err := os.Stat(v.dir); err == nil {
-				t.Fatal("the discarded store is still in its place")
-			}
-
-			noError(t, s.RemoveRefetched(v.start(time.Second)))
-			mirrored(t, o.origin, v.mirrors.Of("a"))
-			if aside, _ := filepath.Glob(v.dir + ".*"); len(aside) != wantAside {
-				t.Errorf("beside the rebuilt mirror are %q, want %d stores", aside, wantAside)
-			}
-		}
-
-		v.start(time.Second)
-		rebuild(0)
-		v.stop()
-
-		o.age().prune()
-		rebuild(1)
-		rebuild(1)
-	})
-}
-
-func TestANodeThatKeepsAllSetsUnreadableStoresAside(t *testing.T) {
-	s := &StateSync{
-		Dir:         filepath.Join(t.TempDir(), "a"),
-		OpenStore:   func(string) (store.Store, error) { return nil, errors.New("damaged manifest") },
-		RemoveStore: os.RemoveAll,
-		KeepAll:     true,
-		Logger:      quiet(),
-	}
-	discard := func(wantRefusal bool, wantStores int) {
-		t.Helper()
-		noError(t, os.MkdirAll(filepath.Join(s.Dir, "entries"), 0o700))
-		err := s.Discard()
-
-		stores, _ := filepath.Glob(filepath.Join(s.Dir+"*", "entries"))
-		_, missing := os.Stat(s.Dir)
-		if (err != nil) != wantRefusal || (missing == nil) != wantRefusal || len(stores) != wantStores {
-			t.Fatalf("Discard returns %v and leaves %q, want a refusal: %t, and %d stores",
-				err, stores, wantRefusal, wantStores)
-		}
-	}
-
-	for earlier := range unreadableMax {
-		discard(false, earlier+1)
-	}
-	discard(true, unreadableMax+1)
-
-	noError(t, os.RemoveAll(s.Dir+".unreadable-2"))
-	discard(false, unreadableMax)
-
-	s.KeepAll = false
-	discard(false, unreadableMax)
 }

@@ -21,23 +21,23 @@ var ErrSynced = errors.New("state sync has a newer state for this replica")
 const (
 	folderParts     = "parts"     // the snapshot's file, as far as each peer has sent it
 	folderImporting = "importing" // the new store
-	folderReplaced  = "replaced"  // the old store, until it is removed
+	folderReplaced  = "replaced"  // an abandoned new store, until it is removed
 )
 
 // StateSync says where and how a replica starts from a snapshot. One goroutine at a time may use it.
 type StateSync struct {
 	Dir         string // of the replica's store
 	OpenStore   func(dir string) (store.Store, error)
-	RemoveStore func(dir string) error
-	Machine     func() fsm.Config
-	FreeBytes   func() (int64, error) // on the disk of Dir
-	// KeepAll says that the node deletes no entries. It uses a snapshot only if no peer has the entries, and sets its
-	// old store aside.
+	RemoveStore func(dir string) error // only for a new store that was never used
+	// SetAside moves the replica's closed store away. State sync acts on the word of peers, so it never deletes it.
+	SetAside  func(dir string) error
+	Machine   func() fsm.Config
+	FreeBytes func() (int64, error) // on the disk of Dir
+	// KeepAll says that the node deletes no entries. It uses a snapshot only if no peer has the entries.
 	KeepAll bool
 	Logger  *slog.Logger
 
-	asideSize int64 // entries of the old store if Swap must keep it, or else 0
-	tidy      bool  // workDir does not exist
+	tidy bool // workDir does not exist
 }
 
 func syncDirOf(storeDir string) string { return storeDir + ".sync" }
@@ -48,19 +48,7 @@ func (s *StateSync) path(folder string) string { return filepath.Join(s.workDir(
 // Swap puts the new store in the place of the closed replica's, after [ErrSynced]. If the node stops between the two
 // renames, it starts with an empty replica, whose state sync finds the new store complete.
 func (s *StateSync) Swap() error {
-	if err := s.remove(folderReplaced); err != nil {
-		return err
-	}
-
-	old := s.path(folderReplaced)
-	if s.asideSize > 0 {
-		old = fmt.Sprintf("%s.until-%d", s.Dir, s.asideSize)
-		s.Logger.Warn("state sync has skipped entries that no peer has any more; the region's archive may have them. "+
-			"The earlier entries stay in a folder that the node no longer reads or deletes",
-			"folder", old, "entries", s.asideSize)
-	}
-
-	if err := renameDir(s.Dir, old); err != nil {
+	if err := s.SetAside(s.Dir); err != nil {
 		return err
 	}
 	if err := renameDir(s.path(folderImporting), s.Dir); err != nil {
@@ -69,8 +57,8 @@ func (s *StateSync) Swap() error {
 	return s.Abandon()
 }
 
-// finishSwap removes the old store if the node was stopped at the end of [StateSync.Swap]. That store may fill half of
-// the disk, so this must not wait for the next entry. It does nothing if s is nil, or if a state sync can be resumed.
+// finishSwap removes what is left if the node was stopped at the end of [StateSync.Swap] or [StateSync.Abandon]. That
+// may be large, so this must not wait for the next entry. It does nothing if s is nil, or if state sync can resume.
 func (s *StateSync) finishSwap() error {
 	if s == nil || s.has(folderImporting) || s.has(folderParts) {
 		return nil
@@ -125,8 +113,8 @@ func renameDir(from, to string) error {
 }
 
 // approve returns [ErrSynced] if the imported store may replace a replica that has size entries and is bound to these
-// checkpoints. confirmed says whether enough peers have pruned what it lacks.
-func (s *StateSync) approve(size int64, bound bounds, confirmed bool) error {
+// checkpoints.
+func (s *StateSync) approve(size int64, bound bounds) error {
 	st, err := s.OpenStore(s.path(folderImporting))
 	if err != nil {
 		return StoreError(err)
@@ -137,18 +125,12 @@ func (s *StateSync) approve(size int64, bound bounds, confirmed bool) error {
 	}
 
 	newer := imported.Size() > size
-	proved, err := fsm.Query(imported, func(v *fsm.View) (bool, error) { return bound.check(v) })
+	err = fsm.WithView(imported, bound.check)
 	if err := errors.Join(err, imported.Close()); err != nil {
 		return err
 	}
 	if !newer {
 		return errOutdated
-	}
-
-	// Without a proof that the new ledger extends the old one, the old store may be the only evidence of a fork.
-	s.asideSize = 0
-	if s.KeepAll || !proved || !confirmed {
-		s.asideSize = size
 	}
 	return ErrSynced
 }

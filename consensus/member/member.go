@@ -45,7 +45,7 @@ type State interface {
 // Config configures a [Member]. All fields are required.
 type Config struct {
 	Open   func() (State, error) // opens the state, or creates an empty one
-	Remove func() error          // deletes the state after it was closed
+	Remove func() error          // sets the state aside after it was closed
 	// Follow configures the follower. The member sets Replica and Suspects, and uses OnAdvance and Logger too.
 	Follow follow.Config
 	// NewestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.

@@ -23,9 +23,10 @@ type Config struct {
 	// VerifyState checks a state from another voter and returns its applied index. The node continues to vote during
 	// the check.
 	VerifyState func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
-	// SetsAside is asked before a verified state replaces this voter's. If it returns true, the old one stays in the
-	// home, as state.until-SIZE. It may be nil.
-	SetsAside func(old fsm.ViewOpener) (bool, error)
+	// LosesEntries is asked before a verified state replaces this voter's. If it returns true, SetAside gets a copy of
+	// the old state, and must move it elsewhere. Both may be nil.
+	LosesEntries func(old fsm.ViewOpener) (bool, error)
+	SetAside     func(dir string) error
 	// OpenLog opens Raft's log in a directory; bolt and a write-ahead log.
 	OpenLog func(dir string) (LogBacking, error)
 

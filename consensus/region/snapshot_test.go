@@ -661,7 +661,10 @@ func TestReplacedStateIsSetAside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
 			smallSnapshots(id, cfg)
-			cfg.SetsAside = func(fsm.ViewOpener) (bool, error) { return true, nil }
+			cfg.LosesEntries = func(fsm.ViewOpener) (bool, error) { return true, nil }
+			cfg.SetAside = func(dir string) error {
+				return os.Rename(dir, filepath.Join(cfg.Home, fmt.Sprint("aside-", time.Now().UnixNano())))
+			}
 		})
 		c.start()
 		defer c.stop()
@@ -679,7 +682,7 @@ func TestReplacedStateIsSetAside(t *testing.T) {
 		c.restart(behind)
 		c.agree(20 * time.Second)
 
-		if files, err := filepath.Glob(filepath.Join(behind.home, "state.until-*", "*")); len(files) == 0 {
+		if files, err := filepath.Glob(filepath.Join(behind.home, "aside-*", "*")); len(files) == 0 {
 			t.Errorf("the home has no old state after a snapshot (%v)", err)
 		}
 	})

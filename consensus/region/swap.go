@@ -152,17 +152,12 @@ func (s *snapshots) replaceState(incoming string) error {
 	return s.disk.rename(incoming, s.stateDir)
 }
 
-// setAside keeps a copy of a state before step 1, if [Config.SetsAside] says so.
+// setAside keeps a copy of a state before step 1, if [Config.LosesEntries] says so.
 func (r *Region) setAside(old StateMachine) error {
-	if r.cfg.SetsAside == nil {
+	if r.cfg.LosesEntries == nil {
 		return nil
 	}
-	if wanted, err := r.cfg.SetsAside(old); err != nil || !wanted {
-		return err
-	}
-
-	aside := r.path(fmt.Sprintf("%s.until-%d", stateName, old.Size()))
-	if done, err := exists(aside); err != nil || done {
+	if loses, err := r.cfg.LosesEntries(old); err != nil || !loses {
 		return err
 	}
 
@@ -176,7 +171,7 @@ func (r *Region) setAside(old StateMachine) error {
 		return err
 	}
 
-	s.logger.Warn("the leader has pruned entries that this voter keeps, so the old state is set aside; "+
-		"give all voters the same --keep", "folder", aside, "entries", old.Size())
-	return s.disk.rename(unfinished, aside)
+	s.logger.Warn("the leader has pruned entries that this voter has, so the old state is set aside",
+		"entries", old.Size())
+	return r.cfg.SetAside(unfinished)
 }

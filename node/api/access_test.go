@@ -143,7 +143,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 			target := wildcard.ReplaceAllString(strings.TrimSuffix(pattern, "{$}"), knownDigest)
 			w := c.from.ask(c.at, http.MethodGet, target, "")
 			if w.Code == http.StatusMethodNotAllowed {
-				w = c.from.ask(c.at, http.MethodPost, target, "{}")
+				w = c.from.ask(c.at, w.Header().Get("Allow"), target, "{}")
 			}
 			refused := w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden
 

@@ -80,6 +80,8 @@ type Backend interface {
 	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)
 	PatternsForChildren() []pattern.Item
 	Pattern(ctx context.Context, digest [32]byte) (*wire.PatternRecord, error)
+	// Purge deletes the stores of a region that the node has set aside, and returns what it has deleted.
+	Purge(ctx context.Context, region string) (wire.SetAside, error)
 	// Changed returns a channel that is closed when the ledger grows or more of it is certified.
 	Changed() <-chan struct{}
 	// Ready returns nil if the node can serve, or an error that says what is missing.

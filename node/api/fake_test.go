@@ -235,6 +235,7 @@ func (f *fake) Witnessed(body []byte) [][]byte {
 func (f *fake) Status(context.Context) (*client.Status, error) {
 	return &client.Status{
 		Node:      "a-1",
+		PeerID:    "peer-1",
 		Region:    "a",
 		Addresses: []string{},
 		Voters:    []client.VoterStatus{},
@@ -261,6 +262,10 @@ func (f *fake) FederationStatus(context.Context) (*client.FederationStatus, erro
 		Regions:   []client.FederationRegion{},
 		Proposals: []client.Proposal{},
 	}, nil
+}
+
+func (f *fake) Purge(_ context.Context, region string) (client.SetAside, error) {
+	return client.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
 }
 
 func (f *fake) Reachability(context.Context) (*client.Reachability, error) {

@@ -423,6 +423,7 @@ func (s *Server) nodeRoutes() []route {
 		ask(s, access.Agent, "/v1/reachability",
 			"Test which voters of the region this node can connect to, and which can connect to it",
 			s.backend.Reachability),
+		s.purgeRoute(),
 		get(access.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
 		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready, param{
 			in:      inQuery,

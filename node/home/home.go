@@ -39,6 +39,7 @@ const (
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FileDisk         = "disk.json"          // the size of the home in the past week
 	FilePeers        = "peers.json"         // address book
+	FileRetention    = "retention.json"     // since when the node has had its entries, by its own clock
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document
 	FileWebhook      = "webhook-%s.posted"  // the waiting calls that a receiver was told of
@@ -49,6 +50,7 @@ const (
 	FolderState      = "state"              // a voter's state
 	FolderRaft       = "raft"               // a voter's Raft log and votes
 	FolderMirrors    = "mirrors"            // a voter's mirrors of the ledgers of other regions
+	FolderSetAside   = "set-aside"          // stores that the node no longer follows
 )
 
 const homeVersion = 1
@@ -385,6 +387,13 @@ func MirrorFolder(d *federation.Document, region string) string {
 		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
 	}
 	return filepath.Join(FolderMirrors, region+".mirror") // the suffix makes a name of only dots safe
+}
+
+// MirroredRegion returns the region of a directory in [FolderMirrors]. ok is false if the directory is no mirror.
+func MirroredRegion(name string) (region string, ok bool) {
+	name, ok = strings.CutSuffix(name, ".mirror")
+	region, _, _ = strings.Cut(name, "@")
+	return region, ok
 }
 
 // PackagedDir is the data directory of the systemd unit and of the container image.

@@ -12,6 +12,10 @@ import (
 const (
 	fullSoon        = 14 * 24 * time.Hour
 	pruningLateDays = 2 // as in the alert BizraPruningLate
+
+	// A mirror pauses when it takes more than the free space, together with what is set aside of its region. The
+	// warning comes when the latter alone takes this share.
+	asideShareOfFree = 4
 )
 
 // DiskText returns the use of a disk, its growth and where that leads, in one line.
@@ -50,6 +54,32 @@ func RetentionText(s *client.Status) string {
 		text += "; waiting, because " + s.Retention.Reason
 	}
 	return text
+}
+
+// SetAsideText says how much of a region's ledger a node has set aside.
+func SetAsideText(aside client.SetAside) string {
+	return fmt.Sprintf("%s of region %s (%s)",
+		format.Count(aside.Stores, "old copy", "old copies"), aside.Region, format.Bytes(aside.Bytes))
+}
+
+// PurgeCommand returns the command that deletes what is set aside, for a text that people read.
+func PurgeCommand(aside client.SetAside) string { return "`bizra ledger purge " + aside.Region + "`" }
+
+// setAsideProblems warns of set-aside stores that take much of the disk.
+func (s *regionView) setAsideProblems() (list []Problem) {
+	for _, aside := range s.SetAside {
+		if s.Disk == nil || aside.Bytes < s.Disk.FreeBytes/asideShareOfFree {
+			continue
+		}
+
+		list = append(list, Problem{
+			When:  thisWeek,
+			Title: s.Node + " has set aside " + SetAsideText(aside),
+			Text:  "That fills its disk. The mirror of a region pauses when all its copies exceed the free space.",
+			Do:    "Make room, or run " + PurgeCommand(aside) + " on that node.",
+		})
+	}
+	return list
 }
 
 // DiskFigures returns the figures about this node's disk.

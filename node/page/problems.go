@@ -74,7 +74,7 @@ func (s *regionView) problems() []Problem {
 	}
 
 	list := slices.Concat(s.twinProblems(), s.ownProblems(), s.upkeepProblems(), s.voterProblems(),
-		s.clockProblems(), s.slowVoterProblems(), s.federationProblems())
+		s.clockProblems(), s.slowVoterProblems(), s.federationProblems(), s.setAsideProblems())
 	slices.SortStableFunc(list, func(a, b Problem) int { return urgency(a) - urgency(b) })
 	return list
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // Keep says for how many days a node keeps entries. Only days with proofs count. A node keeps at least the
-// constitution's history_days, whatever this says.
+// largest history_days that the constitution has had since this value was set.
 type Keep int
 
 const (

@@ -237,6 +237,23 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 	})
 }
 
+func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
+	v := startVoter(t, nil)
+	v.pass(1)
+	v.must(v.Down())
+
+	aside := filepath.Join(v.Home(), home.FolderSetAside)
+	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.Home(), home.FolderState))))
+	v.must(os.Mkdir(filepath.Join(aside, "a@damaged"), 0o700))
+	v.must(v.Up(t.Context()))
+	v.pass(1)
+
+	left, err := os.ReadDir(aside)
+	if err != nil || len(left) != 1 || left[0].Name() != "a@damaged" {
+		t.Errorf("the stores %v are set aside (%v), want only the one that cannot be read", left, err)
+	}
+}
+
 func TestAYearAheadExpiresOneDay(t *testing.T) {
 	const year = 365 * nodetest.Day
 	v := startVoter(t, keeps(4, retention.NoArchive))

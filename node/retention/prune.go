@@ -40,8 +40,11 @@ type Ledger struct {
 	Holds     []Hold
 	// FindArchive returns an error if the archive is not there. It may be nil.
 	FindArchive func(ctx context.Context) error
-	// Trim deletes what the node keeps beside the entries before first. It must be idempotent, and may be nil.
-	Trim func(ctx context.Context, first int64) error
+	// Archived is the [Hold.Reached] of the archive, for the stores that are set aside. It is nil if none is needed.
+	Archived func(ctx context.Context, from, to int64) (int64, error)
+	// TrimIndex and TrimTexts delete what the node keeps beside the entries before first. They must be idempotent, and
+	// may both be nil.
+	TrimIndex, TrimTexts func(ctx context.Context, first int64) error
 }
 
 // Hold is something that must have entries before they are deleted.
@@ -62,9 +65,21 @@ type Progress struct {
 type Pruner struct {
 	Keep    Keep
 	Archive string // only for the status; a [Hold] checks it
-	Log     *slog.Logger
+	Journal string // path of the file that records since when the node has had its entries
+	Aside   *Aside
+	Wall    func() time.Time // the node's own clock
+	// HistoryDays returns limits.history_days of the node's own federation document.
+	HistoryDays func() int
+	// ReadStore opens a closed store with a region's ledger during read, without changing it.
+	ReadStore func(region, dir string, read func(*fsm.View) error) error
+	// Attested returns how many entries of a store the node knows as certified or voted for, beyond the store's own
+	// certificates.
+	Attested func(region string, v *fsm.View) (int64, error)
+	Log      *slog.Logger
 
-	round sync.Mutex // held by Run
+	round    sync.Mutex          // held by Run; guards the next two fields
+	journal  *journal            // nil before the first round
+	contents map[string]contents // of the stores in Aside, by name
 
 	mu        sync.Mutex
 	last      Progress
@@ -78,10 +93,13 @@ func (p *Pruner) Run(ctx context.Context, votes bool, ledgers []Ledger) {
 	defer p.round.Unlock()
 	defer p.noteStep(time.Time{})
 
+	p.beginRound(votes)
+	defer p.saveJournal()
+
 	var all Progress
 	for i := range ledgers {
 		p.noteStep(time.Now())
-		one := p.tend(ctx, votes, &ledgers[i])
+		one := p.tend(ctx, &ledgers[i])
 
 		isLatest := one.WaitsFor != "" && (all.WaitsFor == "" || one.LateDays > all.LateDays)
 		if i == 0 {
@@ -91,8 +109,36 @@ func (p *Pruner) Run(ctx context.Context, votes bool, ledgers []Ledger) {
 		}
 	}
 
+	p.noteStep(time.Now())
+	if err := p.expireAside(ctx, ledgers); err != nil && all.WaitsFor == "" {
+		all.wait(wire.WaitsForStore, 0, err)
+	}
+
+	all.KeepDays = p.journal.PeriodDays
 	if ctx.Err() == nil {
 		p.publish(all)
+	}
+}
+
+// beginRound brings the day and the retention period in the journal up to date.
+func (p *Pruner) beginRound(votes bool) {
+	if p.journal == nil {
+		var err error
+		if p.journal, err = readJournal(p.Journal); err != nil {
+			p.Log.Warn("cannot read since when the node has had its entries, so their retention period starts again",
+				"file", p.Journal, "error", err)
+		}
+		p.contents = map[string]contents{}
+	}
+
+	p.journal.tick(p.Wall())
+	p.journal.setPeriod(p.Keep, votes, p.HistoryDays())
+}
+
+func (p *Pruner) saveJournal() {
+	if err := p.journal.save(p.Journal); err != nil {
+		p.Log.Warn("cannot save since when the node has had its entries; after a restart, it keeps them longer",
+			"file", p.Journal, "error", err)
 	}
 }
 
@@ -108,29 +154,42 @@ func (p *Progress) wait(name string, lateDays int, why error) {
 }
 
 // tend does one round for one ledger.
-func (p *Pruner) tend(ctx context.Context, votes bool, own *Ledger) (progress Progress) {
+func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 	// A node that keeps everything writes snapshots too, because others start from them.
 	snapshots, snapshotErr := own.Snapshots.Update(ctx, own.State)
 	if snapshotErr != nil && !errors.Is(snapshotErr, fsm.ErrNoState) && ctx.Err() == nil {
 		p.Log.Warn("cannot write a snapshot", "region", own.Region, "error", snapshotErr)
 	}
-	if !p.Keep.Prunes(votes) {
+
+	// It also records arrivals, because its operator may set a retention period later.
+	prunes := p.journal.PeriodDays > 0
+	var held holding
+	var days *calendar
+	err := fsm.WithView(own.State, func(v *fsm.View) (err error) {
+		held, err = p.journal.observe(own.Region, v)
+		if err == nil && prunes {
+			days, err = readCalendar(v, Keep(p.journal.PeriodDays))
+		}
+		return err
+	})
+	if !prunes {
 		return progress
 	}
-
-	days, err := fsm.Query(own.State, func(v *fsm.View) (*calendar, error) { return readCalendar(v, p.Keep) })
 	if err != nil {
 		progress.wait(wire.WaitsForStore, 0, err)
 		return progress
 	}
 
 	progress = days.progress(snapshots, snapshotErr)
+	deletable := p.journal.deletable(held)
+
+	// The ledger's own days and its horizon follow the origin's clock, so they can only delay a deletion.
 	target := int64(0)
 	if len(snapshots) > 0 {
-		target = min(days.wanted(), snapshots[0].Horizon)
+		target = min(deletable, days.wanted(), snapshots[0].Horizon)
 	}
 
-	first, waitsFor, why := p.advance(ctx, own, days.first, ledger.TileStart(target))
+	first, waitsFor, why := p.advance(ctx, own, days.first, ledger.TileStart(target), deletable)
 	if first > days.first {
 		p.Log.Info("pruned old entries", "region", own.Region, "entries", first-days.first, "first", first)
 	}
@@ -148,7 +207,9 @@ func (p *Pruner) tend(ctx context.Context, votes bool, own *Ledger) (progress Pr
 }
 
 // advance moves the first entry towards a target, and returns where it is. If it stops early, it says why.
-func (p *Pruner) advance(ctx context.Context, own *Ledger, first, target int64) (_ int64, waitsFor string, why error) {
+func (p *Pruner) advance(
+	ctx context.Context, own *Ledger, first, target, deletable int64,
+) (_ int64, waitsFor string, why error) {
 	for {
 		p.noteStep(time.Now())
 		next := max(first, min(target, first+stepEntries))
@@ -164,7 +225,7 @@ func (p *Pruner) advance(ctx context.Context, own *Ledger, first, target int64) 
 		}
 
 		// This also runs if the first entry stays, to finish what a crash has interrupted.
-		if err := own.cut(ctx, next); err != nil {
+		if err := own.cut(ctx, next, deletable); err != nil {
 			return first, wire.WaitsForStore, err
 		}
 
@@ -176,11 +237,11 @@ func (p *Pruner) advance(ctx context.Context, own *Ledger, first, target int64) 
 }
 
 // cut deletes the entries before an index, and then what belongs to those that are really gone.
-func (l *Ledger) cut(ctx context.Context, before int64) error {
+func (l *Ledger) cut(ctx context.Context, before, deletable int64) error {
 	if before == 0 {
 		return nil
 	}
-	if err := l.State.Prune(ctx, before); err != nil || l.Trim == nil {
+	if err := l.State.Prune(ctx, before); err != nil || l.TrimIndex == nil {
 		return err
 	}
 
@@ -188,7 +249,10 @@ func (l *Ledger) cut(ctx context.Context, before int64) error {
 	if err != nil {
 		return err
 	}
-	return l.Trim(ctx, min(first, before))
+
+	// A snapshot from the leader can move the first entry beyond what this node may delete. The texts then stay.
+	gone := min(first, before)
+	return errors.Join(l.TrimIndex(ctx, gone), l.TrimTexts(ctx, min(gone, deletable)))
 }
 
 func (p *Pruner) noteStep(began time.Time) {

@@ -52,6 +52,7 @@ type Status struct {
 
 	StateVersion StateVersionStatus `json:"state_version"`
 	Retention    RetentionStatus    `json:"retention"`
+	SetAside     []SetAside         `json:"set_aside,omitempty"`
 
 	Attestation AttestationStatus `json:"attestation"`
 	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a federation of one region
@@ -127,6 +128,13 @@ type RetentionStatus struct {
 	WaitsFor string `json:"waits_for,omitempty"`
 	Reason   string `json:"reason,omitempty"`    // the same, for people
 	LateDays int    `json:"late_days,omitempty"` // days with proofs that should have been deleted
+}
+
+// SetAside sums up the copies of a region's ledger that a node no longer follows, and has not deleted yet.
+type SetAside struct {
+	Region string `json:"region"`
+	Stores int    `json:"stores"` // directories in set-aside, in the node's data directory
+	Bytes  int64  `json:"bytes"`  // they count against that region's disk quota
 }
 
 // DocumentStatus names the federation document in force.

@@ -54,7 +54,7 @@ func agedFederation() *fsmtest.Federation {
 	return fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory)
 }
 
-// agedEnv is the real environment with a clock that leaps. It remembers the store that was opened last.
+// agedEnv is the real environment with a clock that leaps. It remembers the last store that was opened to write.
 type agedEnv struct {
 	nodetest.Clock
 	store atomic.Pointer[pebblestore.Store]
@@ -62,7 +62,7 @@ type agedEnv struct {
 
 func (e *agedEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	opened, err := e.Env.OpenStore(dir, o)
-	if onDisk, ok := opened.(*pebblestore.Store); ok && err == nil {
+	if onDisk, ok := opened.(*pebblestore.Store); ok && err == nil && !o.ReadOnly {
 		e.store.Store(onDisk)
 	}
 	return opened, err
@@ -196,7 +196,7 @@ func (a Aged) Check(ctx context.Context, dir, scratch string, acked []Acked) err
 		return err
 	}
 
-	for _, pattern := range []string{"*/*.packing", "*/unfinished.snapshot", "*.sync", "*.discarded-*"} {
+	for _, pattern := range []string{"*/*.packing", "*/unfinished.snapshot", "*.sync", "set-aside/deleting"} {
 		if left, err := filepath.Glob(filepath.Join(dir, pattern)); err != nil || len(left) > 0 {
 			return errors.Join(err, fmt.Errorf("the node has left %v behind", left))
 		}
@@ -246,8 +246,13 @@ func (a Aged) checkAside(dir string, acked []Acked) error {
 		return nil
 	}
 
-	folder := filepath.Join(dir, fmt.Sprintf("%s.until-%d", home.FolderFollow, a.Aside))
-	old, err := pebblestore.Open(folder, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
+	// An empty store may have been set aside too, but the last round of pruning has deleted that.
+	folders, err := filepath.Glob(filepath.Join(dir, home.FolderSetAside, "*"))
+	if err != nil || len(folders) != 1 {
+		return errors.Join(err, fmt.Errorf("the stores %v are set aside, want one", folders))
+	}
+
+	old, err := pebblestore.Open(folders[0], pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
 	if err != nil {
 		return fmt.Errorf("open the old store: %w", err)
 	}

@@ -39,6 +39,7 @@ type (
 	Claims             = wire.Claims
 	DiskStatus         = wire.DiskStatus
 	RetentionStatus    = wire.RetentionStatus
+	SetAside           = wire.SetAside
 	DocumentStatus     = wire.DocumentStatus
 	Entries            = wire.Entries
 	IndexLag           = wire.IndexLag

@@ -1,0 +1,41 @@
+package api
+
+import (
+	"net/http"
+
+	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const peerParam = "peer"
+
+// purgeRoute must not become a POST. It has no signature, and [Server.needsNoCredential] expects one in a POST.
+func (s *Server) purgeRoute() route {
+	return route{
+		method: http.MethodDelete,
+		path:   "/v1/set-aside/{id}",
+		role:   access.Operator,
+		about:  "Delete the copies of a region's ledger that this node has set aside",
+		params: []param{
+			id("Name of the region"),
+			{in: inQuery, name: peerParam, about: "Required: `peer_id` in the status of the node that is meant"},
+		},
+		gives:  inJSON(wire.SetAside{}),
+		errors: []int{http.StatusConflict},
+		handle: s.purge,
+	}
+}
+
+func (s *Server) purge(r *http.Request, a args) (*reply, error) {
+	status, err := s.backend.Status(r.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	// Clients and load balancers fail over to other nodes, whose copies the operator may want to keep.
+	if a[peerParam] != status.PeerID {
+		return nil, failf(http.StatusConflict, "Nothing was deleted, because the parameter peer does not name "+
+			"node %s, which got this request. Send it to the node that is meant.", status.Node)
+	}
+	return jsonReply(s.backend.Purge(r.Context(), a[idParam]))
+}

@@ -1,0 +1,168 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// contents describes the ledger in a store that is set aside.
+type contents struct {
+	origin      string // the origin line, which names the generation
+	first, size int64
+	// attested is the number of entries that were certified or voted for. Later ones may be one peer's invention.
+	attested int64
+	root     tlog.Hash // of the attested entries
+}
+
+// expireAside deletes the stores that are set aside and no longer needed.
+func (p *Pruner) expireAside(ctx context.Context, ledgers []Ledger) error {
+	return p.Aside.use(ctx, func(stores []asideStore) (err error) {
+		p.noteAside(stores)
+
+		for _, store := range stores {
+			if ctx.Err() != nil {
+				return err
+			}
+
+			var live *Ledger
+			if at := slices.IndexFunc(ledgers, func(l Ledger) bool { return l.Region == store.region }); at >= 0 {
+				live = &ledgers[at]
+			}
+			if p.isNeedless(ctx, store, live) {
+				err = errors.Join(err, p.Aside.remove(store, "its entries have expired, or the node has them again"))
+			}
+		}
+		return err
+	})
+}
+
+// noteAside starts the retention period of new stores, and forgets those that are gone.
+func (p *Pruner) noteAside(stores []asideStore) {
+	found := make(map[string]int64, len(stores))
+	for _, store := range stores {
+		since, isKnown := p.journal.SetAside[store.name]
+		if !isKnown {
+			since = p.journal.Today
+		}
+		found[store.name] = since
+	}
+
+	p.journal.unsaved = p.journal.unsaved || !maps.Equal(found, p.journal.SetAside)
+	p.journal.SetAside = found
+	maps.DeleteFunc(p.contents, func(name string, _ contents) bool {
+		_, exists := found[name]
+		return !exists
+	})
+}
+
+// isNeedless reports whether a store may be deleted. live is the ledger of its region that the node follows, or nil.
+func (p *Pruner) isNeedless(ctx context.Context, store asideStore, live *Ledger) bool {
+	old := p.contentsOf(store)
+	held := holding{
+		first:      old.first,
+		size:       old.size,
+		arrivals:   []arrival{{Day: p.journal.SetAside[store.name], Size: old.size}},
+		copiedFrom: unknownSize,
+	}
+
+	// The entries of one ledger have one age, whichever store has them.
+	successor, continues := p.continuation(live, old)
+	if continues {
+		held.copiedFrom = successor.first
+		held.arrivals = append(held.arrivals, successor.arrivals...)
+	}
+
+	if p.journal.deletable(held) < old.size {
+		return false
+	}
+	if live == nil || live.Archived == nil || old.size == 0 {
+		return true
+	}
+
+	// The archive is checked against the live ledger, so it says nothing about another one.
+	if !continues {
+		return false
+	}
+
+	lastTileEnd := ledger.TileStart(old.size + ledger.TileWidth - 1)
+	onlyHereUntil := min(lastTileEnd, successor.first)
+	if onlyHereUntil <= old.first {
+		return true
+	}
+	_, lacking := live.Archived(ctx, old.first, onlyHereUntil)
+	return lacking == nil
+}
+
+// continuation returns what the node holds of a live ledger, if that provably continues the attested entries of an old
+// store.
+func (p *Pruner) continuation(live *Ledger, old contents) (successor holding, continues bool) {
+	if live == nil || old.origin == "" {
+		return successor, false
+	}
+
+	err := fsm.WithView(live.State, func(v *fsm.View) (err error) {
+		if successor, err = p.journal.observe(live.Region, v); err != nil {
+			return err
+		}
+
+		doc, err1 := v.Document()
+		certified, err2 := v.CertifiedSize()
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+
+		hasAttested := old.attested == 0 || hasRoot(v, old.attested, old.root)
+		continues = doc.Origin(live.Region) == old.origin && certified >= old.attested && hasAttested
+		return nil
+	})
+	return successor, continues && err == nil
+}
+
+// contentsOf reads a store once. A store that cannot be read may have any entries, and is read again in the next round.
+func (p *Pruner) contentsOf(store asideStore) contents {
+	if known, ok := p.contents[store.name]; ok {
+		return known
+	}
+
+	var found contents
+	err := p.ReadStore(store.region, p.Aside.path(store.name), func(v *fsm.View) (err error) {
+		found, err = p.readContents(store.region, v)
+		return err
+	})
+	if err != nil {
+		p.Log.Debug("cannot read a store that is set aside", "folder", p.Aside.path(store.name), "error", err)
+		return contents{size: unknownSize}
+	}
+
+	p.contents[store.name] = found
+	return found
+}
+
+func (p *Pruner) readContents(region string, v *fsm.View) (found contents, err error) {
+	if found.size, err = v.Ledger().Size(); err != nil || found.size == 0 {
+		return found, err
+	}
+
+	doc, err1 := v.Document()
+	first, err2 := v.Ledger().First()
+	certified, err3 := v.CertifiedSize()
+	attested, err4 := p.Attested(region, v)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		return found, err
+	}
+
+	found.origin = doc.Origin(region)
+	found.first = first
+	found.attested = max(certified, attested)
+	if found.attested > 0 {
+		found.root, err = v.Ledger().Root(found.attested)
+	}
+	return found, err
+}

@@ -1,0 +1,210 @@
+package retention
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// asideRig is a voter's pruner. Its stores are state machines in memory, which a file in their directory names.
+type asideRig struct {
+	t       *testing.T
+	dir     string
+	keep    Keep
+	now     time.Time
+	stores  map[string]fsm.ViewOpener
+	voted   int64
+	ledgers []Ledger
+	pruner  *Pruner
+}
+
+func newAsideRig(t *testing.T, keep Keep) *asideRig {
+	t.Helper()
+	rig := &asideRig{t: t, dir: t.TempDir(), keep: keep, now: time.Now(), stores: map[string]fsm.ViewOpener{}}
+	rig.restart()
+	return rig
+}
+
+func (r *asideRig) restart() {
+	log := slog.New(slog.DiscardHandler)
+	aside, err := OpenAside(filepath.Join(r.dir, "aside"), os.RemoveAll, log)
+	noError(r.t, err)
+
+	r.pruner = &Pruner{
+		Keep:        r.keep,
+		Journal:     filepath.Join(r.dir, "journal"),
+		Aside:       aside,
+		Wall:        func() time.Time { return r.now },
+		HistoryDays: func() int { return 2 },
+		ReadStore:   r.readStore,
+		Attested:    func(string, *fsm.View) (int64, error) { return r.voted, nil },
+		Log:         log,
+	}
+}
+
+func (r *asideRig) readStore(_, dir string, read func(*fsm.View) error) error {
+	name, err := os.ReadFile(filepath.Join(dir, "name"))
+	if state := r.stores[string(name)]; err == nil && state != nil {
+		return fsm.WithView(state, read)
+	}
+	return errors.New("the store is damaged")
+}
+
+// add sets a store aside. It is unreadable if state is nil.
+func (r *asideRig) add(region string, state fsm.ViewOpener) {
+	name := fmt.Sprint(len(r.stores))
+	r.stores[name] = state
+
+	dir := filepath.Join(r.dir, "store")
+	noError(r.t, os.Mkdir(dir, 0o700))
+	noError(r.t, os.WriteFile(filepath.Join(dir, "name"), []byte(name), 0o600))
+	noError(r.t, r.pruner.Aside.Add(region, dir, r.now))
+}
+
+func (r *asideRig) follow(state fsm.ViewOpener) *Ledger {
+	snapshots := snapshot.NewFolder(r.t.TempDir())
+	r.ledgers = []Ledger{{Region: "a", State: &cutRecorder{ViewOpener: state}, Snapshots: snapshots}}
+	return &r.ledgers[0]
+}
+
+// expect runs a round today and on each of the next days, with a restart before each. It then counts the stores.
+func (r *asideRig) expect(what string, days, want int) {
+	r.t.Helper()
+	r.pruner.Run(r.t.Context(), true, r.ledgers)
+	for range days {
+		r.now = r.now.Add(day)
+		r.restart()
+		r.pruner.Run(r.t.Context(), true, r.ledgers)
+	}
+
+	onDisk, err := filepath.Glob(filepath.Join(r.dir, "aside", "*"))
+	noError(r.t, err)
+	listed := 0
+	for _, of := range r.pruner.Aside.List() {
+		listed += of.Stores
+	}
+	if len(onDisk) != want || listed != want {
+		r.t.Fatalf("%s: %d stores are set aside, and %d are listed; want %d", what, len(onDisk), listed, want)
+	}
+}
+
+// withSessions returns a ledger of region a. The first sessions are certified.
+func withSessions(t *testing.T, certified int, sessions ...string) *fsm.Machine {
+	t.Helper()
+	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	for i, session := range sessions {
+		region.Session("agent-"+session, session)
+		if i < certified {
+			seal := region.Seal()
+			region.Apply(fsm.EncodeCertify(seal.Number, region.Certify(seal)))
+		}
+	}
+	return region.Machine
+}
+
+func TestAStoreThatIsSetAsideExpiresByTheOwnClock(t *testing.T) {
+	rig := newAsideRig(t, 3)
+	rig.add("a", withSessions(t, 1, "s1"))
+	rig.add("a", nil)
+	rig.expect("at once", 0, 2)
+
+	rig.now = rig.now.Add(365 * day)
+	rig.expect("a year ahead, and two days later", 2, 2)
+	rig.expect("after the period", 1, 0)
+}
+
+func TestAStoreGoesEarlyOnlyIfTheNodeHasItsEntriesAgain(t *testing.T) {
+	old := withSessions(t, 1, "s1", "s2")
+	for name, c := range map[string]struct {
+		live  *fsm.Machine
+		voted int64
+		want  int
+	}{
+		"the same entries":             {withSessions(t, 2, "s1", "s2"), old.Size(), 0},
+		"another uncertified entry":    {withSessions(t, 2, "s1", "other"), 0, 0},
+		"another entry that got votes": {withSessions(t, 2, "s1", "other"), old.Size(), 1},
+		"another certified entry":      {withSessions(t, 2, "other", "s2"), 0, 1},
+		"no certificate yet":           {withSessions(t, 0, "s1", "s2"), 0, 1},
+	} {
+		rig := newAsideRig(t, All)
+		rig.voted = c.voted
+		rig.add("a", old)
+		rig.expect("without a live ledger", 0, 1)
+
+		rig.follow(c.live)
+		rig.expect("the live ledger has "+name, 5, c.want)
+	}
+}
+
+// prunedCopy returns two replicas of one ledger. The second has pruned.
+func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
+	t.Helper()
+	replica := func() *fsm.Machine {
+		region := testregion.NewForgetful(t, "a")
+		for _, sessions := range []int{ledger.TileWidth, 1, 1, 1} {
+			region.CertifiedDay(sessions)
+		}
+		return region.Machine
+	}
+
+	whole = replica()
+	pruned = replica()
+	noError(t, pruned.Prune(t.Context(), ledger.TileWidth))
+	return whole, pruned
+}
+
+func TestWhatPeersHavePrunedStaysUntilItExpiresAndIsArchived(t *testing.T) {
+	whole, pruned := prunedCopy(t)
+	lacking := errors.New("the archive is behind")
+	var trimmed []int64
+
+	rig := newAsideRig(t, 2)
+	live := rig.follow(pruned)
+	live.Archived = func(_ context.Context, from, _ int64) (int64, error) { return from, lacking }
+	live.TrimIndex = func(context.Context, int64) error { return nil }
+	live.TrimTexts = func(_ context.Context, first int64) error {
+		trimmed = append(trimmed, first)
+		return nil
+	}
+
+	rig.add("a", whole)
+	rig.expect("within the period", 2, 1)
+	rig.expect("while the archive lacks the entries", 1, 1)
+	if want := []int64{0, 0, 0, 0, ledger.TileWidth}; !slices.Equal(trimmed, want) {
+		t.Errorf("the rounds have deleted the texts before %v, want %v", trimmed, want)
+	}
+
+	lacking = nil
+	rig.add("a", nil)
+	rig.expect("nobody can compare a damaged store with the archive", 5, 1)
+}
+
+func TestPurgeDeletesTheStoresOfOneRegion(t *testing.T) {
+	rig := newAsideRig(t, All)
+	for _, region := range []string{"a", "a-b", "a"} {
+		rig.add(region, nil)
+	}
+	want := wire.SetAside{Region: "a", Stores: 2, Bytes: rig.pruner.Aside.Bytes("a")}
+
+	// A crash has interrupted an earlier deletion.
+	noError(t, os.MkdirAll(filepath.Join(rig.dir, "aside", deletingName, "half"), 0o700))
+
+	got, err := rig.pruner.Aside.Purge(t.Context(), "a")
+	if err != nil || got != want || got.Bytes == 0 || rig.pruner.Aside.Bytes("a") != 0 {
+		t.Errorf("Purge returns %+v and %v, want %+v", got, err, want)
+	}
+	rig.expect("after the purge", 0, 1)
+}

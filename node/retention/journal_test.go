@@ -1,0 +1,147 @@
+package retention
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestDeletable(t *testing.T) {
+	const today = 100
+	old := arrival{Day: today - 3, Size: 300}
+	young := arrival{Day: today - 2, Size: 600}
+
+	for name, c := range map[string]struct {
+		periodDays int
+		store      holding
+		want       int64
+	}{
+		"no arrival is known":          {2, holding{0, 900, nil, unknownSize}, 0},
+		"the period ends today":        {2, holding{0, 900, []arrival{young}, unknownSize}, 0},
+		"the period ended yesterday":   {2, holding{0, 900, []arrival{old, young}, unknownSize}, 300},
+		"the node keeps all":           {0, holding{0, 900, []arrival{old, young}, unknownSize}, 0},
+		"a copy has all entries":       {0, holding{256, 900, nil, 256}, 900},
+		"a copy has all that is young": {2, holding{0, 900, []arrival{old}, 300}, 900},
+		"a copy lacks one young entry": {2, holding{0, 900, []arrival{old}, 301}, 300},
+	} {
+		j := &journal{Today: today, PeriodDays: c.periodDays}
+		if got := j.deletable(c.store); got != c.want {
+			t.Errorf("%s: the entries before %d are deletable, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestAWrongClockCountsAtMostOneDay(t *testing.T) {
+	var j journal
+	for _, step := range []struct {
+		what        string
+		date, today int64
+	}{
+		{"the first day", 20_000, 1},
+		{"the next day", 20_001, 2},
+		{"a start without a clock", 0, 2},
+		{"the clock is set", 20_001, 2},
+		{"a year ahead", 20_366, 3},
+		{"the clock is corrected", 20_001, 3},
+		{"the next day", 20_002, 4},
+	} {
+		j.tick(time.Unix(0, 0).Add(time.Duration(step.date) * day))
+		if j.Today != step.today {
+			t.Fatalf("after %s, the journal counts %d days, want %d", step.what, j.Today, step.today)
+		}
+	}
+}
+
+func TestOnlyTheOperatorShortensThePeriod(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	for _, step := range []struct {
+		keep              Keep
+		votes             bool
+		historyDays, want int
+	}{
+		{Default, false, 30, 30},
+		{Default, false, 2, 30},
+		{Default, false, 60, 60},
+		{Default, true, 60, 0},
+		{5, true, 30, 30},
+		{5, true, 2, 30},
+		{4, true, 2, 4},
+		{All, false, 2, 0},
+	} {
+		j, err := readJournal(path) // each step is a new start
+		noError(t, err)
+		j.setPeriod(step.keep, step.votes, step.historyDays)
+		noError(t, j.save(path))
+
+		if j.PeriodDays != step.want {
+			t.Fatalf("%+v: the period is %d days", step, j.PeriodDays)
+		}
+	}
+}
+
+func TestADamagedJournalAllowsNothing(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "journal")
+	for _, text := range []string{"", `{"today":900,"set_aside":{"a@1":1},"ledgers":7}`, `{"today":9,"ledgers":null}`} {
+		noError(t, os.WriteFile(path, []byte(text), 0o600))
+		if j, err := readJournal(path); err == nil || j.Today != 0 || len(j.SetAside) > 0 {
+			t.Errorf("%q gives %+v and %v, want an empty journal and an error", text, j, err)
+		}
+	}
+}
+
+func TestAnotherLedgerInheritsNoAge(t *testing.T) {
+	fed := fsmtest.New(1, 1, fsmtest.Open)
+	first := testregion.New(t, fed, "a")
+	first.Session("alice", "s1")
+	second := testregion.New(t, fed, "a")
+	second.Session("bob", "s2")
+
+	j, err := readJournal(filepath.Join(t.TempDir(), "missing"))
+	noError(t, err)
+	j.PeriodDays = 2
+	deletable := func(state fsm.ViewOpener) int64 {
+		held, err := fsm.Query(state, func(v *fsm.View) (holding, error) { return j.observe("a", v) })
+		noError(t, err)
+		return j.deletable(held)
+	}
+
+	deletable(first.Machine)
+	j.Today += 3
+	if got, want := deletable(first.Machine), first.Machine.Size(); got != want {
+		t.Errorf("after the period, %d entries are deletable, want %d", got, want)
+	}
+	if got := deletable(second.Machine); got != 0 {
+		t.Errorf("%d entries of a ledger that has just arrived are deletable, want none", got)
+	}
+}
+
+// FuzzJournal checks that no content of the journal's file stops a node, or lets entries expire on the day they arrive.
+func FuzzJournal(f *testing.F) {
+	f.Add([]byte(`{"today":9,"period_days":-1,"ledgers":{"a":[{"day":1,"size":-3}],"b":[]},"set_aside":{"a@1":2}}`))
+	f.Add([]byte(`{"today":`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		path := filepath.Join(t.TempDir(), "journal")
+		noError(t, os.WriteFile(path, text, 0o600))
+
+		j, _ := readJournal(path) // after an error, the node continues with an empty one
+		j.tick(newYear())
+		j.setPeriod(Default, false, 2)
+		fresh := arrival{Day: j.Today, Size: 1}
+		j.record("a", fresh)
+		if len(j.Ledgers["a"]) == 0 || j.PeriodDays < 2 || j.hasExpired(fresh) {
+			t.Errorf("got the journal %+v, want an arrival that is kept for two days or more", j)
+		}
+	})
+}

@@ -1,0 +1,249 @@
+package sim
+
+import (
+	"crypto/rand"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/pci"
+)
+
+// retaining configures four regions of one voter, with the default history_days and a retention period.
+func retaining(keep retention.Keep) func(*Config) {
+	return func(c *Config) {
+		c.Regions = 4
+		c.Voters = 1
+		c.Members = 0
+		c.ownLedgers = true
+		c.prunes = true
+		c.NoMemo = true
+		c.Change = fsmtest.Open
+		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = keep }
+	}
+}
+
+// All nodes run unchanged with --keep 90d. Only the clock of region a is moved.
+func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
+	bubble(t, retaining(90), func(t *testing.T, w *World) {
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
+		w.MakeByzantine("a")
+
+		voter := w.Nodes("a")[0]
+		agent := w.Fed.Agent("calendar", 0)
+		var ahead time.Duration
+		for _, days := range []int{92, 1} { // pruning needs two snapshots
+			for range days {
+				ahead += 24 * time.Hour
+				voter.machine.clock.Store(int64(ahead))
+				agent.NowMillis = time.Now().Add(ahead).UnixMilli()
+
+				// A denial for another constitution counts as a day, and raises no floor.
+				proof := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "",
+					func(d *pci.Draft) { d.PolicyHash = fmt.Sprintf("%064x", 1) })
+				_, err := voter.submit(t.Context(), proof.Canonical())
+				noError(t, err)
+			}
+
+			voter.machine.clock.Store(0)
+			<-time.After(time.Second)
+			w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
+			<-time.After(90 * time.Second)
+		}
+
+		// A restart must not make the entries look older.
+		noError(t, w.Nodes("b")[0].Stop())
+		noError(t, w.Nodes("b")[0].Start(t.Context()))
+		<-time.After(90 * time.Second)
+
+		for _, name := range []string{"b", "c", "d"} {
+			noError(t, w.Nodes(name)[0].Running().ReadMirror("a", func(v *fsm.View) error {
+				first, err := v.Ledger().First()
+				if first > 0 || v.Horizon() < 300 {
+					t.Errorf("minutes after 300 entries were written, %s has deleted %d, and their horizon is %d; "+
+						"want all of them kept, though they are before the horizon", name, first, v.Horizon())
+				}
+				return err
+			}))
+		}
+	})
+}
+
+// setAsideOn returns the number of stores of a region that a node has set aside.
+func setAsideOn(t *testing.T, n *Node, region string) int {
+	t.Helper()
+	status, err := n.Running().Status()
+	noError(t, err)
+	for _, aside := range status.SetAside {
+		if aside.Region == region {
+			return aside.Stores
+		}
+	}
+	return 0
+}
+
+// passDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
+func (w *World) passDay(t *testing.T) {
+	t.Helper()
+	w.leap(24 * time.Hour)
+	w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+	w.quiet(t, time.Second)
+	for _, n := range w.All() {
+		if up := n.Running(); up != nil {
+			up.Prune(t.Context())
+		}
+	}
+}
+
+func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
+	changes := map[string]func(*testing.T, *World, *federation.Document){
+		"removal":     func(_ *testing.T, _ *World, d *federation.Document) { d.RemoveRegion("d") },
+		"readmission": func(t *testing.T, w *World, d *federation.Document) { w.readmit(t, d, "d", w.kept(t, "d")) },
+	}
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+				w.attested(t, time.Minute, "d", w.submit(t, "d", 3))
+				w.quiet(t, 10*time.Second)
+				w.agree(t, func(d *federation.Document) { change(t, w, d) })
+				w.quiet(t, 90*time.Second)
+
+				expect := func(when string, n *Node, want int) {
+					t.Helper()
+					if got := setAsideOn(t, n, "d"); got != want {
+						t.Fatalf("%s, %s has set %d mirrors of d aside, want %d", when, n.Name(), got, want)
+					}
+				}
+
+				purging := w.Nodes("a")[0]
+				expect("after the change", purging, 1)
+				_, err := purging.Running().Purge(t.Context(), "d")
+				noError(t, err)
+				expect("after a purge", purging, 0)
+
+				// As if the node had been killed between saving the document and moving the mirror.
+				waiting := w.Nodes("b")[0]
+				noError(t, waiting.Stop())
+				stores, err := filepath.Glob(filepath.Join(waiting.dir, home.FolderSetAside, "d@*"))
+				if err != nil || len(stores) != 1 {
+					t.Fatalf("the directory has the stores %q (%v), want one", stores, err)
+				}
+				noError(t, os.Rename(stores[0], filepath.Join(waiting.dir, home.FolderMirrors, "d.mirror")))
+				noError(t, waiting.Start(t.Context()))
+				w.quiet(t, 90*time.Second)
+
+				for range keptDays {
+					w.passDay(t)
+				}
+				expect("on the last day of the period", waiting, 1)
+				w.passDay(t)
+				expect("after the period", waiting, 0)
+			})
+		})
+	}
+}
+
+func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
+	const smallBytes = 1 << 20
+	smallDisk := func(c *Config) {
+		retaining(retention.All)(c)
+		c.configure = func(_ *Node, cfg *node.Config) {
+			cfg.Raft.DiskFreeMin = -1
+			cfg.Raft.FreeSpace = func(string) (region.Space, error) {
+				return region.Space{Bytes: smallBytes, Files: math.MaxInt64}, nil
+			}
+		}
+	}
+
+	bubble(t, smallDisk, func(t *testing.T, w *World) {
+		voter := w.Nodes("b")[0]
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+
+		// The simulator's stores take no space, so this one gets a file that does not compress.
+		old := filepath.Join(voter.dir, home.FolderSetAside, "a@old")
+		noError(t, os.MkdirAll(old, 0o700))
+		noError(t, os.WriteFile(filepath.Join(old, receivedFile), randomBytes(2*smallBytes), 0o600))
+
+		paused := func() (regions []string) {
+			w.quiet(t, 90*time.Second)
+			status, err := voter.Running().Status()
+			noError(t, err)
+			for _, mirror := range status.Regions {
+				if strings.Contains(mirror.Reason, "bizra ledger purge a") {
+					regions = append(regions, mirror.Region)
+				}
+			}
+			return regions
+		}
+		if got := paused(); !slices.Equal(got, []string{"a"}) {
+			t.Fatalf("the mirrors of %q are paused and name the command, want only that of a", got)
+		}
+
+		noError(t, os.Remove(filepath.Join(old, receivedFile))) // the simulator could not load it
+		_, err := voter.Running().Purge(t.Context(), "a")
+		noError(t, err)
+		if got := paused(); len(got) > 0 {
+			t.Errorf("after a purge, the mirrors of %q are still paused", got)
+		}
+	})
+}
+
+func randomBytes(count int) []byte {
+	content := make([]byte, count)
+	rand.Read(content)
+	return content
+}
+
+func TestASmallerHistoryShortensNoRetention(t *testing.T) {
+	const historyDays = 7
+	longer := func(c *Config) {
+		pruningRegions(1)(c)
+		c.Change = func(d *federation.Document) {
+			fsmtest.Open(d)
+			d.Constitution.Limits.HistoryDays = historyDays
+		}
+		c.configure = func(n *Node, cfg *node.Config) {
+			if n.Index > 0 {
+				cfg.Keep = retention.Default
+			}
+		}
+	}
+
+	bubble(t, longer, func(t *testing.T, w *World) {
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
+		w.quiet(t, 90*time.Second)
+		w.agree(t, fsmtest.ShortHistory)
+
+		expect := func(when string, wantPruned bool) {
+			t.Helper()
+			for _, n := range w.Nodes("a") {
+				status, err := n.Running().Status()
+				noError(t, err)
+				if pruned := status.Ledger.First > 0; pruned != wantPruned || status.Retention.KeepDays != historyDays {
+					t.Errorf("%s, %s begins at entry %d and keeps %d days; want pruned: %t, and %d days",
+						when, n.Name(), status.Ledger.First, status.Retention.KeepDays, wantPruned, historyDays)
+				}
+			}
+		}
+
+		for range historyDays {
+			w.passDay(t)
+		}
+		expect("on the last day of the earlier period", false)
+		w.passDay(t)
+		expect("a day later", true)
+	})
+}
