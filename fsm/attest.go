@@ -131,7 +131,7 @@ func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 		return RefusedFrozen, nil
 	}
 
-	last, err := lock.lastVote()
+	last, err := lock.LastVote()
 	if err != nil {
 		return "", fmt.Errorf("votes for region %q: %w", cmd.Origin, err)
 	}

@@ -252,12 +252,8 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 		return fmt.Errorf("child %q: %w", child.Name, err)
 	}
 
-	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just
-	// before.
-	next, err := a.Check(was)
-	removesNewcomer := a.Proof != nil && len(was.Regions) > 1
-	unsafeRemoval := removesNewcomer && !child.WasAlone
-	if err != nil || unsafeRemoval {
+	next, err := a.CheckStep(was, child.WasAlone)
+	if err != nil {
 		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 
@@ -266,8 +262,8 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 	return m.putChild(child, next, eval.at.log)
 }
 
-// signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.Check] finds that
-// out too, but only after it has parsed the document, and a stranger can make that slow.
+// signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.CheckStep] finds
+// that out too, but only after it has parsed the document, and a stranger can make that slow.
 func (a *Adoption) signedByOneOf(keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false

@@ -76,9 +76,9 @@ func (a *adoption) checkScope(region string, was, next *federation.Document) err
 	return nil
 }
 
-// CheckAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves
+// checkAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves
 // out the rules that depend on the region's state or clock, such as that a removed region has never voted.
-func CheckAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
+func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
 	check := was.CheckSuccessor
 	switch proof.Payload.Action {
 	case action.FederationAdopt:

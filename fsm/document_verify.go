@@ -7,16 +7,32 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Check verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have chosen
-// it, or a proof must adopt it: see [CheckAdoptionProof].
-func (a *Adoption) Check(was *federation.Document) (*federation.Document, error) {
+// ErrRemoval means that a verifier relies on two regions, and the recovery key of one has removed the other. That is
+// allowed if the other never voted, but no signature can prove it.
+var ErrRemoval = errors.New("the recovery key of one region removed the other region, " +
+	"and nothing proves that it never voted: get the newest document from a source that you trust")
+
+// CheckStep verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have
+// chosen it, or a proof must adopt it. This is the rule for one step of the light client in package certificate, and of
+// a parent that follows a child. Nothing else may call it.
+//
+// wasAlone says that the caller trusted a single region just before was. That region could have added any other, so it
+// may also remove it again. Otherwise such a removal returns [ErrRemoval].
+func (a *Adoption) CheckStep(was *federation.Document, wasAlone bool) (*federation.Document, error) {
 	next, err := a.Parse()
 	if err != nil {
 		return nil, err
 	}
 	if a.Proof != nil {
-		return next, CheckAdoptionProof(was, next, a.Proof)
+		if err := checkAdoptionProof(was, next, a.Proof); err != nil {
+			return nil, err
+		}
+		if len(was.Regions) > 1 && !wasAlone {
+			return nil, ErrRemoval
+		}
+		return next, nil
 	}
+
 	if err := was.CheckSuccessor(next); err != nil {
 		return nil, err
 	}

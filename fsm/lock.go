@@ -50,8 +50,8 @@ func (m *Machine) saveLock(origin string, lock *Lock) error {
 	return saveVersioned(m.enc, m.txn, lockKey(origin), lock)
 }
 
-// lastVote returns the checkpoint that the region voted for last, or the zero value.
-func (l *Lock) lastVote() (*checkpoint.Checkpoint, error) {
+// LastVote returns the checkpoint that the region voted for last, or the zero value.
+func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	if len(l.Votes) == 0 {
 		return &checkpoint.Checkpoint{}, nil
 	}
@@ -287,7 +287,7 @@ func (m *Machine) checkLock(v *View, name string) error {
 		return err
 	}
 
-	last, err := lock.lastVote()
+	last, err := lock.LastVote()
 	if err != nil {
 		return err
 	}

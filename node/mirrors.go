@@ -57,6 +57,7 @@ func (n *Node) startMirrors() {
 		Peers:       n.peers.Foreign,
 		Connected:   n.connected,
 		Own:         n.state,
+		OwnRegion:   n.home.Identity.Region,
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
 		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },

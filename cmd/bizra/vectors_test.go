@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
@@ -458,4 +459,24 @@ func (f *forger) changedRegions() {
 	f.add("the recovery key removes a region that the verifier relies on", "document", joined, b)
 	f.add("an operator removes a newcomer", "document", first, removed(adoptedBy(left, "a-operator", adopt, left.Adopts())))
 	f.add("a newcomer agrees to leave", "", joined, removed(chosenBy(left, 1, true, "a", "b")))
+}
+
+func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "federation.json")
+	for _, c := range histories.Table(t) {
+		if !c.Valid() {
+			continue
+		}
+		if err := os.WriteFile(path, c.Trusted.Canonical(), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		for option, warning := range map[string]string{"--json=false": singleRegion, "--json": `"single_region":true`} {
+			var out, errOut bytes.Buffer
+			run(t.Context(), []string{"verify", "-", option, "--federation", path}, bytes.NewReader(c.Bundle()), &out, &errOut)
+			if got, want := strings.Contains(out.String(), warning), len(c.Trusted.Regions) == 1; got != want {
+				t.Errorf("%s, with %s: got %q, want a warning: %t", c.Name, option, &out, want)
+			}
+		}
+	}
 }

@@ -48,7 +48,8 @@ You must trust the document. Compare its digest with one from a source that you 
 
 Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures
 for the changes. An earlier one counts if no region and no region's key has changed since. Otherwise the bundle is not
-valid, because keys that were replaced or outvoted can forge it.
+valid, because keys that were replaced or outvoted can forge it. If the document lists a single region, verify says so:
+that region alone can forge any bundle, even one that names other regions as signers.
 
 "bizra bundle" gets a new bundle for an old entry. If no node has the entry any more,
 --allow-earlier also trusts the keys of the earlier versions. They must be beside the document, as federation-1.json
@@ -215,10 +216,15 @@ func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
 
 const notAttested = "committed, not attested: no other region has checked it, so its owner could rewrite it"
 
+const singleRegion = "the document trusts a single region, which alone could forge a bundle: " +
+	"if other regions have joined, verify with a later document"
+
 // verifyReport is the output of `bizra verify --json`.
 type verifyReport struct {
 	Valid    bool `json:"valid"`
 	Attested bool `json:"attested"` // other regions have checked the record
+	// SingleRegion is set if the document lists one region, which can then forge any bundle, whoever else signed it.
+	SingleRegion bool `json:"single_region,omitempty"`
 	// Earlier is set if the bundle was checked with an earlier document than the given one.
 	Earlier        bool       `json:"earlier_document,omitempty"`
 	Federation     string     `json:"federation"`
@@ -275,6 +281,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 	digest := doc.Digest()
 	report := verifyReport{
 		Valid:          found.Valid(),
+		SingleRegion:   len(doc.Regions) == 1,
 		Earlier:        earlier,
 		Federation:     doc.Name,
 		Document:       doc.Version,
@@ -353,6 +360,9 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 		fmt.Fprintln(w,
 			"that is an earlier document than yours: whoever has its keys could have forged the bundle, "+
 				"even after they were replaced")
+	}
+	if v.SingleRegion {
+		fmt.Fprintln(w, singleRegion)
 	}
 	if !v.Attested && len(v.Path) > 1 {
 		fmt.Fprintln(w,

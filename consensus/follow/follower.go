@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
@@ -81,6 +82,8 @@ type Config struct {
 	lock func() (fsm.TreeHead, error)
 	// bound returns the part of the replica that a snapshot must not contradict.
 	bound func(*fsm.View) (fsm.TreeHead, error)
+	// inform tells the light client of state sync what else the node knows. It may be nil.
+	inform func(*certificate.Client) error
 	// afterFrame may change the replica between two frames. It may be nil.
 	afterFrame func(sealedSize int64) error
 	// once makes Run return nil when a peer has no more entries, and blame nobody.
@@ -131,6 +134,7 @@ type Follower struct {
 	snapshotFrom   peer.ID         // sent the snapshot that state sync imports, if known
 	edgesTried     map[peer.ID]int // see [syncAttempt.fetchEdge]
 	snapshotFailed bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
+	untrusted      error           // why the light client last refused a snapshot
 
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
@@ -250,11 +254,17 @@ func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error 
 		return err
 	}
 
+	// A peer that was asked for a snapshot may still have the entries.
+	hasNoChoice := !f.prefersSnapshot()
+
 	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.sync(ctx)
 	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
 	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten || isPanic(err) {
 		return err
+	}
+	if f.cfg.Foreign && hasNoChoice {
+		return f.blameSnapshots()
 	}
 	return nil
 }

@@ -37,6 +37,7 @@ const (
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
 	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
 	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
+	RefusedSnapshot  = "snapshot"  // the region has pruned, and no present quorum has certified its snapshot
 )
 
 // unknownVersion is the code of an entry whose state version this program does not know. That is not the region's

@@ -159,6 +159,13 @@ func (h *peerHistory) served(p peer.ID, advanced bool) {
 	}
 }
 
+// retract forgets a claim that a peer no longer makes.
+func (h *peerHistory) retract(p peer.ID, what *claim) {
+	if c := h.known[p]; c != nil && c.claim != nil && *c.claim == *what {
+		c.claim = nil
+	}
+}
+
 func (h *peerHistory) claimants(what claim, peers []peer.ID) int {
 	n := 0
 	for _, p := range peers {

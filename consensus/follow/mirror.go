@@ -261,6 +261,7 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		Sync:        c.sync,
 		lock:        c.lock,
 		bound:       c.bound,
+		inform:      c.inform,
 		afterFrame:  c.certifier(replica),
 		Peers:       c.peers,
 		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },

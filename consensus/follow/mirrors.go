@@ -112,8 +112,9 @@ type MirrorsConfig struct {
 	// asks LocalVoters too.
 	Peers     func(region string) []peer.ID
 	Connected func(peer.ID) bool
-	// Own is the state of this node's region. It has the region's votes.
-	Own fsm.ViewOpener
+	// Own is the state of this node's region, OwnRegion. It has the region's votes.
+	Own       fsm.ViewOpener
+	OwnRegion string
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A mirror that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)

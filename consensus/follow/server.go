@@ -175,8 +175,6 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, stream Stream) erro
 		return srv.refuse(stream, &frame{}, srv.sendSnapshot(stream, &src, *want.Snapshot))
 	case want.Batches != nil:
 		return srv.refuse(stream, &frame{}, srv.sendBatches(stream, &src, *want.Batches))
-	case len(want.Document) > 0:
-		return srv.sendDocument(stream, &src, [32]byte(want.Document))
 	case want.PrefersSnapshot:
 		if first := src.snapshotFirst(); first > want.From {
 			return srv.refuse(stream, &frame{First: first}, &refusal{refusedPruned, "start from a snapshot"})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/snapshot"
 )
 
@@ -29,21 +29,24 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		return err
 	}
 
-	err = a.checkDocument(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
-	if err == nil {
-		err = a.begin(ctx, p, io.NewSectionReader(file, 0, snapshot.BytesMax))
-	}
-
+	err = a.begin(ctx, io.NewSectionReader(file, 0, snapshot.BytesMax))
 	unfit := errors.Is(err, errOutdated) || errors.Is(err, errNoRoom)
 	if !unfit && !errors.Is(err, snapshot.ErrInvalid) {
 		a.follower.snapshotFrom = p
+		a.follower.history.retract(p, snapshotClaim())
 		return err
 	}
 
-	// A crash of this node may have damaged the earlier parts of a file, which says nothing against the peer.
+	// A crash of this node may have damaged the earlier parts of a file, which says nothing against the peer. Nor does
+	// a retired certificate: an honest peer has no other until it has written the next snapshot.
 	why := &fault{reason: leftEntry, err: err}
-	if resumed || unfit {
+	if resumed || unfit || errors.Is(err, certificate.ErrRetired) {
 		why.reason = leftBehind
+	}
+	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
+		why.claim = snapshotClaim()
+		a.follower.untrusted = err
+		a.follower.snapshotFailed = true
 	}
 	return errors.Join(why, file.Truncate(0), a.closeStore(), a.remove(folderImporting))
 }
@@ -114,7 +117,7 @@ func (a *syncAttempt) download(ctx context.Context, p peer.ID, file *os.File) (r
 }
 
 // begin verifies a snapshot and puts its state into an empty store.
-func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) error {
+func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
 	if err := a.closeStore(); err != nil {
 		return err
 	}
@@ -125,18 +128,13 @@ func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) erro
 		return err
 	}
 
-	// A new region has a later document than the snapshot. The importer follows the digests back from there.
-	var fetchErr error
-	cfg := a.Machine()
-	cfg.Document = func(digest [32]byte) (text []byte, found bool) {
-		text, fetchErr = a.fetchDocument(ctx, p, digest)
-		return text, fetchErr == nil
+	client, err := a.lightClient()
+	if err != nil {
+		return err
 	}
 
-	importer, err := snapshot.Import(ctx, a.store, cfg, &whileRoom{file: file, freeBytes: a.FreeBytes})
-	if fetchErr != nil {
-		return &fault{reason: leftNetwork, err: fmt.Errorf("fetch an earlier federation document: %w", fetchErr)}
-	}
+	file = &whileRoom{file: file, freeBytes: a.FreeBytes}
+	importer, err := snapshot.ImportWith(ctx, client, a.store, a.Machine(), file)
 	if err != nil {
 		return err
 	}
@@ -149,40 +147,4 @@ func (a *syncAttempt) begin(ctx context.Context, p peer.ID, file io.Reader) erro
 
 	a.importer = importer
 	return a.store.Sync()
-}
-
-// fetchDocument returns what a peer sends for a digest, unverified.
-func (a *syncAttempt) fetchDocument(ctx context.Context, p peer.ID, digest [32]byte) (text []byte, err error) {
-	err = a.receive(ctx, p, &requestBody{Document: digest[:]}, frameDocument, func(fr *frame) (bool, error) {
-		text = append(text, fr.Document...)
-		return int64(len(text)) >= fr.DocumentSize, nil
-	})
-	return text, err
-}
-
-// checkDocument returns [errOutdated] if a snapshot may be forged with retired keys. The importer accepts a certificate
-// under any earlier document than the node's, because a new region may find no other.
-func (a *syncAttempt) checkDocument(ctx context.Context, file io.Reader) error {
-	info, err := snapshot.ReadInfo(file)
-	if err != nil {
-		return err
-	}
-
-	f := a.follower
-	if f.at.size > 0 {
-		inForce, err := fsm.Query(f.cfg.Replica, (*fsm.View).Document)
-		if err != nil {
-			return err
-		}
-		if info.Document < inForce.Version {
-			return fmt.Errorf("%w: it names document %d, and this node's ledger has reached %d",
-				errOutdated, info.Document, inForce.Version)
-		}
-	}
-
-	if info.Document < a.Machine().Own.Version && !f.mostHave(ctx, info.Size, info.Root) {
-		return fmt.Errorf("%w: it names the earlier document %d, and too few voters confirm it",
-			errOutdated, info.Document)
-	}
-	return nil
 }

@@ -164,6 +164,7 @@ func (v *syncingVoter) setAside(dir string) error {
 
 func (v *syncingVoter) configure(cfg *MirrorsConfig) {
 	cfg.Own = v.own.m
+	cfg.OwnRegion = "b"
 	cfg.Sync = v.stateSync
 	cfg.Certificate = v.origin.certificate
 	cfg.Open = func(string) (MirrorReplica, error) {

@@ -8,33 +8,42 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/p2p"
 )
 
+// newLoneOrigin returns the only region of a federation. Each call has the same keys and entries.
+func newLoneOrigin(t *testing.T) *agingOrigin {
+	fed := fsmtest.New(1, 3, fsmtest.Open, fsmtest.ShortHistory)
+	began := time.Now().UnixMilli() - 100*fsmtest.DayMillis
+	return &agingOrigin{origin: newOriginAt(t, fed, "a", began), snapshots: snapshot.NewFolder(t.TempDir())}
+}
+
+// retireKeys gives a lone region new keys.
+func (o *agingOrigin) retireKeys() *agingOrigin {
+	logKey := fsmtest.Key("new log key")
+	o.adopt(func(d *federation.Document) {
+		d.SetKeys(&d.Regions[0], logKey.Public(), fsmtest.Key("new cosign key").Public())
+	})
+	o.fed.LogKeys["a"] = logKey
+	return o
+}
+
 func TestRetiredKeysForgeNoSnapshot(t *testing.T) {
 	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
-		alone := func() *agingOrigin {
-			fed := fsmtest.New(1, 3, fsmtest.Open, fsmtest.ShortHistory)
-			began := time.Now().UnixMilli() - 100*fsmtest.DayMillis
-			return &agingOrigin{origin: newOriginAt(t, fed, "a", began), snapshots: snapshot.NewFolder(t.TempDir())}
-		}
-
-		forged := alone().age().age().prune()
-		o := alone()
+		forged := newLoneOrigin(t).age().age().prune()
+		o := newLoneOrigin(t).retireKeys().age().prune()
 		v.origin = o
-		v.mesh.add("a2", o.handler())
-		o.adopt(fsmtest.Stricter)
-		o.age().prune()
 
-		// A new mirror does not believe one voter.
 		v.mesh.add("a1", forged.handler())
+		v.mesh.add("a2", o.handler())
 		v.start(time.Minute)
 		v.wantMirror(256, 0)
 		v.stop()
 
-		// A mirror that has seen the later document does not believe all of them, though they hide the fork.
+		// All voters offer the forgery and hide the fork. Only the mirror has reached the document with the new keys.
 		hiding := rewriting(forged.handler(), func(r *requestBody) {
 			if want := r.Batches; want != nil && want.Edge {
 				want.From = want.First
@@ -43,12 +52,74 @@ func TestRetiredKeysForgeNoSnapshot(t *testing.T) {
 		hiding = changing(hiding, frameRefusal, func(f *frame) { f.Root = nil })
 		v.mesh.add("a1", hiding)
 		v.mesh.add("a2", hiding)
+		v.origin = forged
 
 		mirror := v.start(5 * time.Second)
 		mirrored(t, o.origin, mirror)
-		if got := mirror.Status().SyncError; !strings.Contains(got, "has reached 2") {
-			t.Errorf("state sync failed with %q, want the document as the reason", got)
+		if blame := mirror.Status().Blame; blame == nil || blame.Code != RefusedSnapshot {
+			t.Errorf("the blame is %+v, want %q", blame, RefusedSnapshot)
 		}
+	})
+}
+
+// One of three peers has a retired log key. Its snapshot has the true entries and a false state.
+func TestARetiredKeyForgesNoState(t *testing.T) {
+	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		forged := newLoneOrigin(t).days(1)
+		record, err := forged.st.Get([]byte("Sagent/alice"))
+		noError(t, err)
+		noError(t, forged.st.Commit([]store.Write{
+			{Key: []byte("Sagent/planted"), Value: record}, {Key: []byte("PSagent/planted")},
+		}))
+		forged.m, err = fsm.Open(forged.st, fsm.Config{Region: "a"})
+		noError(t, err)
+		forged.age()
+
+		v.origin = newLoneOrigin(t).days(1).age().retireKeys().days(1)
+		v.mesh.add("a1", forged.handler())
+		v.mesh.add("a2", v.origin.handler())
+		v.mesh.add("a3", v.origin.handler())
+		mirror := v.start(time.Minute)
+
+		v.wantMirror(256, 0)
+		noError(t, mirror.Read(func(view *fsm.View) error {
+			if _, err := view.Agent("planted"); err == nil {
+				t.Error("the mirror has an agent that no entry registered")
+			}
+			return nil
+		}))
+	})
+}
+
+func TestAnImportEndsIfItsKeysAreRetiredMeanwhile(t *testing.T) {
+	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
+		forged := newLoneOrigin(t).age().prune()
+		v.origin = forged
+		v.mesh.add("a1", changing(forged.handler(), frameBatch, func(f *frame) {
+			*f = frame{Kind: frameRefusal, Code: refusedSnapshot}
+		}))
+		v.mesh.add("a2", nil)
+		v.start(time.Second)
+		v.stop()
+		if !v.stateSync("a").has(folderImporting) {
+			t.Fatal("no import has begun")
+		}
+
+		v.origin = newLoneOrigin(t).retireKeys()
+		v.mesh.add("a1", forged.handler())
+		if status := v.start(time.Minute).Status(); status.Size > 0 {
+			t.Errorf("the mirror has %d entries from a snapshot under retired keys, want none", status.Size)
+		}
+	})
+}
+
+func TestANewMirrorTakesEntriesInsteadOfARetiredSnapshot(t *testing.T) {
+	withVoter(t, func(_ *testing.T, _ *agingOrigin, v *syncingVoter) {
+		v.origin = newLoneOrigin(v.t).age().retireKeys()
+		v.mesh.add("a1", v.origin.handler())
+		v.mesh.add("a2", v.origin.handler())
+		v.start(time.Minute)
+		v.wantMirror(0, 0)
 	})
 }
 

@@ -71,27 +71,6 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 	}
 }
 
-// sendDocument sends a federation document in parts.
-func (srv *Server) sendDocument(stream Stream, src *Source, digest [32]byte) error {
-	var text []byte
-	if err := src.Lend(func(v *fsm.View) (err error) {
-		text, err = v.DocumentText(digest)
-		return err
-	}); err != nil {
-		return err
-	}
-
-	fr := &frame{Kind: frameDocument, DocumentSize: int64(len(text))}
-	for part := range slices.Chunk(text, documentPartBytes) {
-		fr.Document = part
-		if err := srv.write(stream, fr); err != nil {
-			return err
-		}
-		fr.DocumentFrom += int64(len(part))
-	}
-	return nil
-}
-
 // sendBatches sends the hashes and entries that an import needs. If it asks for the edge, it gets only one batch,
 // because it compares those of several peers. Each batch has its own view, so a slow reader never delays pruning.
 func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error {

@@ -59,8 +59,7 @@ type requestBody struct {
 
 	// State sync asks for one of these instead of entries and seals.
 	Snapshot *filePosition `cbor:"8,keyasint,omitempty"`
-	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"`  // checked by [fsm.ReadBatch]
-	Document []byte        `cbor:"10,keyasint,omitempty"` // digest of a document that the ledger names
+	Batches  *fsm.Want     `cbor:"9,keyasint,omitempty"` // checked by [fsm.ReadBatch]
 }
 
 func (r *requestBody) check() error {
@@ -75,10 +74,8 @@ func (r *requestBody) check() error {
 		}
 	}
 
-	for _, digest := range [][]byte{r.Holds, r.Document} {
-		if len(digest) != 0 && len(digest) != 32 {
-			return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(digest))
-		}
+	if len(r.Holds) != 0 && len(r.Holds) != 32 {
+		return fmt.Errorf("%w: a digest of %d bytes", ErrMalformed, len(r.Holds))
 	}
 
 	if r.SealsFrom < r.From {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"filippo.io/torchwood"
-	"golang.org/x/mod/sumdb/note"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
@@ -133,6 +132,8 @@ func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []
 // Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one
 // cosignature less than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint
 // and the names of the regions that cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
+//
+// It is for votes under the document in force. To decide whether to trust a peer's data, use a [Client].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
 	c, _, err := readBody(certificate, doc)
 	if err != nil {
@@ -143,30 +144,4 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 		return nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
 	return c, cosigners, nil
-}
-
-// open verifies the signatures of a note by [Policy].
-func open(data []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.Note, error) {
-	if len(data) > NoteBytesMax {
-		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(data), NoteBytesMax)
-	}
-
-	c, body, err := readBody(data, doc)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	policy, err := Policy(doc, c.Region())
-	if err != nil {
-		return nil, nil, err
-	}
-
-	_, n, err := torchwood.VerifyCheckpoint(data, policy)
-	if err != nil {
-		return nil, nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, c.Origin, c.Size, err)
-	}
-	if n.Text != string(body) {
-		return nil, nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
-	}
-	return c, n, nil
 }

@@ -7,6 +7,9 @@
 // entry, or a part of the state, and its inclusion proof. It can be verified with the federation document alone. In a
 // tree of federations, an [AnchorChain] leads from the root's certificate to that of the entry.
 //
+// [Client] is the light client. Everything that imports, erases or adopts on a peer's data asks it which document and
+// which certificates to trust.
+//
 // A region's log key and cosign key have the same name, <federation>/<region>. Their key hashes differ.
 //
 // Every certificate has only one valid encoding. All functions accept hostile input, and none uses the network, the

@@ -232,7 +232,7 @@ func (a *audit) document() (string, error) {
 		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
 	}
 	if err == nil {
-		err = CheckDocument(point, a.doc)
+		err = checkKeys(point, a.doc)
 	}
 	if err != nil && len(a.below) > 0 {
 		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, "+

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
@@ -41,18 +42,29 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 	return append(bytes.Clone(certificate), bytes.Join(lines[:max(0, min(room, len(lines)))], nil)...)
 }
 
-// WithoutWitnesses removes the signatures whose keys are not in the document, and verifies the rest like [Verify].
-func WithoutWitnesses(
-	served []byte, doc *federation.Document,
-) (certificate []byte, c *checkpoint.Checkpoint, cosigners []string, err error) {
-	_, n, err := open(served, doc)
+// withoutWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
+func withoutWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
+	if len(served) > NoteBytesMax {
+		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(served), NoteBytesMax)
+	}
+
+	policy, err := Policy(doc, point.Region())
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, err
 	}
-	n.UnverifiedSigs = nil
-	if certificate, err = note.Sign(n); err != nil {
-		return nil, nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
+
+	_, signed, err := torchwood.VerifyCheckpoint(served, policy)
+	if err != nil {
+		return nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, point.Origin, point.Size, err)
 	}
-	c, cosigners, err = Verify(certificate, doc)
-	return certificate, c, cosigners, err
+	if signed.Text != string(point.Body()) {
+		return nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
+	}
+
+	signed.UnverifiedSigs = nil
+	certificate, err := note.Sign(signed)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+	return certificate, nil
 }

@@ -45,9 +45,9 @@ func TestWitnesses(t *testing.T) {
 		t.Errorf("with outsiders' lines it passes for a certificate: %v", err)
 	}
 
-	got, at, cosigners, err := certificate.WithoutWitnesses(served, fed.Document)
-	if err != nil || !bytes.Equal(got, cert) || *at != *c || len(cosigners) != 2 {
-		t.Fatalf("without them it is %q of %v: %v", got, cosigners, err)
+	got, err := certificate.NewClient(fed.Document).Verify(served)
+	if err != nil || !bytes.Equal(got.Note(), cert) || got.Checkpoint() != *c || len(got.Cosigners()) != 2 {
+		t.Fatalf("without them it is %q of %v: %v", got.Note(), got.Cosigners(), err)
 	}
 
 	// A verifier that requires these witnesses needs nothing else of this project.
@@ -113,13 +113,13 @@ func TestWitnessesHaveNoRoom(t *testing.T) {
 		if got := bytes.Count(served, []byte("— witness")); got != room {
 			t.Errorf("%d regions: %d witnesses, want %d", regions, got, room)
 		}
-		if _, _, _, err := certificate.WithoutWitnesses(served, fed.Document); err != nil {
+		if _, err := certificate.NewClient(fed.Document).Verify(served); err != nil {
 			t.Errorf("%d regions: %v", regions, err)
 		}
 	}
 }
 
-func TestWithoutWitnessesRefuses(t *testing.T) {
+func TestOnlyLinesOfOutsidersAreIgnored(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
@@ -130,7 +130,7 @@ func TestWithoutWitnessesRefuses(t *testing.T) {
 		"one more region": append(bytes.Clone(cert), cosign(t, fed, c, "d")...),
 		"a bad line":      append(bytes.Clone(cert), cosign(t, fed, statement(fed, "a", 8), "d")...),
 	} {
-		if _, _, _, err := certificate.WithoutWitnesses(served, fed.Document); !errors.Is(err, certificate.ErrCertificate) {
+		if _, err := certificate.NewClient(fed.Document).Verify(served); !errors.Is(err, certificate.ErrCertificate) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}

@@ -181,28 +181,25 @@ func TestTrustBeginsAtTheOwnDocument(t *testing.T) {
 	third := o.fed.Document.Next()
 	restarted := o.fed.Document.Next()
 	restarted.Regions[0].Generation = restarted.Version
+	rekeyed := o.fed.Document.Next()
+	rekeyed.SetKeys(&rekeyed.Regions[0], fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public())
 	foreign := fsmtest.NewDrawn("foreign", 1, 1).Document
 
 	for name, c := range map[string]struct {
-		own, atHand *federation.Document
-		want        error
+		own  *federation.Document
+		want error
 	}{
 		"older":                     {own: o.cfg.Own},
 		"the same":                  {own: o.fed.Document},
 		"the next":                  {own: third},
-		"two later":                 {own: third.Next(), atHand: third},
-		"two later, with a gap":     {own: third.Next(), want: ErrInvalid},
-		"two later, with a fake":    {own: third.Next(), atHand: restarted, want: ErrInvalid},
-		"of a later generation":     {own: restarted, want: ErrInvalid},
-		"older, with other keys":    {own: foreign, want: ErrInvalid},
-		"as new, with other keys":   {own: foreign.Next(), want: ErrInvalid},
-		"the next, with other keys": {own: foreign.Next().Next(), want: ErrInvalid},
+		"two later":                 {own: third.Next()},
+		"the next, with new keys":   {own: rekeyed, want: ErrUntrusted},
+		"of a later generation":     {own: restarted, want: ErrUntrusted},
+		"older, with other keys":    {own: foreign, want: ErrUntrusted},
+		"as new, with other keys":   {own: foreign.Next(), want: ErrUntrusted},
+		"the next, with other keys": {own: foreign.Next().Next(), want: ErrUntrusted},
 	} {
 		cfg := fsm.Config{Region: "a", Own: c.own}
-		if c.atHand != nil {
-			cfg.Document = func([32]byte) ([]byte, bool) { return c.atHand.Canonical(), true }
-		}
-
 		st := newStore()
 		if err := o.importInto(st, cfg, file); !errors.Is(err, c.want) {
 			t.Errorf("the own document is %s: got %v, want %v", name, err, c.want)

@@ -64,7 +64,7 @@ func TestCheckpoint(t *testing.T) {
 	if w.Code != 200 || w.Header().Get("Content-Type") != "text/plain; charset=utf-8" || w.Header().Get("Cache-Control") != "no-cache" {
 		t.Fatalf("GET /checkpoint: got %d %v, want 200, plain text and no-cache", w.Code, w.Header())
 	}
-	if _, c, _, err := certificate.WithoutWitnesses(w.Body.Bytes(), r.Document()); err != nil || c.Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
+	if c, err := certificate.NewClient(r.Document()).Verify(w.Body.Bytes()); err != nil || c.Checkpoint().Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
 		t.Errorf("checkpoint %+v: %v", c, err)
 	}
 

@@ -161,7 +161,7 @@ func (a *Acceptor) hasCertificate(ctx context.Context, doc *federation.Document)
 	}
 
 	return slices.ContainsFunc(page.Certificates, func(c wire.Certificate) bool {
-		_, _, err := certificate.Verify([]byte(c.Note), doc)
+		_, err := certificate.NewClient(doc).Verify([]byte(c.Note))
 		return err == nil
 	}), nil
 }

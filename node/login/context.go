@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -27,7 +26,8 @@ const (
 	fileDocument      = "federation.json"
 	fileVoters        = "voters.json"
 	fileFirstDocument = "federation-at-login.json"
-	fileInvitation    = "invitation.key" // only with a lease, to join again
+	fileAdoptions     = "adoptions.jsonl" // lead from fileFirstDocument to fileDocument
+	fileInvitation    = "invitation.key"  // only with a lease, to join again
 	fileLock          = "lock"
 )
 
@@ -112,7 +112,7 @@ type Admission struct {
 // Finish completes a context, and makes it the current one. It may be repeated.
 func (c *Context) Finish(admitted Admission) error {
 	if document := admitted.Document; document != nil {
-		if err := errors.Join(c.write(fileFirstDocument, document.Canonical()), c.pin(document)); err != nil {
+		if err := c.pinFirst(document); err != nil {
 			return err
 		}
 	}

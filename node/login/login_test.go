@@ -2,6 +2,7 @@ package login
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/grant"
@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/histories"
 )
 
 func readerRequest() Request {
@@ -162,18 +163,66 @@ func TestThePinFollowsOnlySignedSuccessors(t *testing.T) {
 	}
 }
 
-func FuzzSuccessor(f *testing.F) {
-	was := fsmtest.New(1, 1)
-	next := was.Next(fsmtest.Stricter)
-	f.Add(adoptionBy(was.Operator("a", someMillis), next))
-	f.Add(fmt.Appendf(nil, `{"document":%s}`, next.Document.Canonical()))
-	f.Add([]byte(`[]`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		got, err := successor(new(certificate.Chain), was.Document, was.Document, text)
-		if err == nil && got.Digest() != next.Document.Digest() {
-			t.Errorf("accepted a document that nobody signed: %s", text)
+func TestForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		mine := loggedIn(t, c.Trusted)
+		err := mine.Confirm(t.Context(), c, c.Last.Digest())
+
+		want := c.Last
+		if c.Fails == histories.Document {
+			want = c.Trusted
 		}
+		if (err != nil) != (c.Fails == histories.Document) || !mine.hasPinned(want.Digest()) {
+			t.Errorf("%s: got %v, want version %d with digest %x to be pinned", c.Name, err, want.Version, want.Digest())
+		}
+	}
+}
+
+// adoptions serves the texts of adoptions, from version 2 on.
+type adoptions [][]byte
+
+func (a adoptions) AdoptionText(_ context.Context, version int64) ([]byte, error) {
+	if version-2 >= int64(len(a)) {
+		return nil, client.ErrNotFound
+	}
+	return a[version-2], nil
+}
+
+func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	operator := first.Operator("a", someMillis)
+	restored := first.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey, region.CosignKey = fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public()
 	})
+
+	data := restored.Adopts()
+	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+	recovery := fsm.Adoption{Document: restored.Document.Canonical(), Proof: operator.Sign(action.RegionRecover, data, "")}
+
+	for follows, lost := range map[bool]*fsmtest.Federation{
+		true: first.Next(fsmtest.Stricter),
+		false: first.Next(func(d *federation.Document) {
+			d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
+		}),
+	} {
+		mine := loggedIn(t, first.Document)
+		before := adoptions{adoptionBy(operator, lost)}
+		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); err != nil {
+			t.Fatal(err)
+		}
+
+		err := mine.Confirm(t.Context(), adoptions{recovery.AppendCanonical(nil)}, restored.Document.Digest())
+		if (err == nil) != follows {
+			t.Errorf("after the recovery: got %v, want it followed: %t", err, follows)
+		}
+		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); (err == nil) == follows {
+			t.Errorf("with a voter from before the recovery: got %v, want a refusal: %t", err, follows)
+		}
+	}
 }
 
 func TestInvitationsAreMasked(t *testing.T) {

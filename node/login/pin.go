@@ -1,15 +1,17 @@
 package login
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"math"
 	"os"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -35,16 +37,23 @@ func (c *Context) readDocument(file string) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-func (c *Context) pin(document *federation.Document) error {
-	if err := c.write(fileOfVersion(document.Version), document.Canonical()); err != nil {
+// pinFirst makes a document that of the login, and forgets the successors of an earlier one.
+func (c *Context) pinFirst(document *federation.Document) error {
+	if err := c.write(fileAdoptions, nil); err != nil {
 		return err
 	}
-	return c.write(fileDocument, document.Canonical())
+
+	for _, file := range []string{fileFirstDocument, fileOfVersion(document.Version), fileDocument} {
+		if err := c.write(file, document.Canonical()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Confirm returns an error unless a digest is that of the pinned document, or of a successor with the signatures that
 // it needs. Call it before you sign a change of a node's document, or name that in an invitation: one voter may lie.
-func (c *Context) Confirm(ctx context.Context, region *client.Client, digest [32]byte) error {
+func (c *Context) Confirm(ctx context.Context, region certificate.Source, digest [32]byte) error {
 	if c.hasPinned(digest) {
 		return nil
 	}
@@ -64,62 +73,85 @@ func (c *Context) hasPinned(digest [32]byte) bool {
 	return err == nil && pinned.Digest() == digest
 }
 
-// follow pins the successors of the pinned document. Each needs the same signatures as in a bundle. The word of the
-// region's voters and operators is not enough, because a verifier relies on a quorum of the regions.
-func (c *Context) follow(ctx context.Context, region *client.Client) error {
-	first, err := c.readDocument(fileFirstDocument)
+// follow pins the successors of the pinned document that the light client verifies. The word of the region's voters and
+// operators is not enough, because a verifier relies on a quorum of the regions.
+func (c *Context) follow(ctx context.Context, region certificate.Source) error {
+	stored, err := c.readAdoptions()
 	if err != nil {
 		return err
 	}
-	was, err := c.Document()
+	light, err := c.lightClient(stored)
 	if err != nil {
 		return err
 	}
 
-	// Whether a region may remove another depends on the change before, so the chain must see that one again.
-	if was.Version > first.Version {
-		if was, err = c.readDocument(fileOfVersion(was.Version - 1)); err != nil {
-			return err
+	was := light.Latest().Version
+	followErr := light.Follow(ctx, region, math.MaxInt64)
+	if errors.Is(followErr, client.ErrNotFound) {
+		followErr = nil
+	}
+
+	// A region that does not continue the pinned chain may have been restored from an older backup.
+	if light.Latest().Version == was {
+		if restored := light.Restored(ctx, region, math.MaxInt64); restored != nil {
+			light = restored
+			followErr = nil
 		}
 	}
 
-	var chain certificate.Chain
-	for {
-		text, err := region.AdoptionText(ctx, was.Version+1)
-		if errors.Is(err, client.ErrNotFound) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-
-		if was, err = successor(&chain, first, was, text); err != nil {
-			return err
-		}
-		if err := c.locked(func() error { return c.advance(was) }); err != nil {
-			return err
-		}
+	if errors.Is(followErr, fsm.ErrRemoval) {
+		followErr = fmt.Errorf("%w. If the removal is genuine, log in again with a new invitation", followErr)
 	}
+	return errors.Join(followErr, c.locked(func() error { return c.advance(stored, light) }))
 }
 
-// successor verifies the text of an adoption, and returns the document that it puts in force after was.
-func successor(chain *certificate.Chain, first, was *federation.Document, text []byte) (*federation.Document, error) {
-	value, err := pci.Parse(text, pci.Limits{BytesMax: 2 * federation.DocumentBytesMax, DepthMax: 2 * pci.DepthMax})
+// readAdoptions returns the lines of fileAdoptions.
+func (c *Context) readAdoptions() ([]byte, error) {
+	lines, err := os.ReadFile(c.Path(fileAdoptions))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read the documents of context %s: %w", c.Name, err)
+	}
+	return lines, nil
+}
+
+// lightClient returns a client that has followed the stored adoptions from the document of the login.
+func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
+	first, err := c.readDocument(fileFirstDocument)
 	if err != nil {
 		return nil, err
 	}
-	return chain.Next(first, was, new(fsm.ReadAdoption(pci.ReadObject(value))))
+
+	light := certificate.NewClient(first)
+	for line := range bytes.Lines(stored) {
+		adoption, err := certificate.ParseAdoption(line)
+		if err == nil {
+			err = light.Adopt(adoption)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s is damaged, so log in again: %w", c.Path(fileAdoptions), err)
+		}
+	}
+	return light, nil
 }
 
-// advance pins a verified document, unless another process has come at least as far.
-func (c *Context) advance(next *federation.Document) error {
-	pinned, err := c.Document()
-	if err != nil || pinned.Version >= next.Version {
+// advance pins the documents of a client that began with the stored adoptions, unless another process was faster.
+func (c *Context) advance(stored []byte, light *certificate.Client) error {
+	now, err := c.readAdoptions()
+	if err != nil || !bytes.Equal(now, stored) || c.hasPinned(light.Latest().Digest()) {
 		return err
 	}
-	if next.Previous != pinned.Digest() {
-		return fmt.Errorf("the region has another version %d: if it was restored from a backup, "+
-			"run `bizra login --node MULTIADDR` with one of its voters", pinned.Version)
+
+	var lines []byte
+	for _, document := range light.Documents()[1:] {
+		lines = append(document.Adoption().AppendCanonical(lines), '\n')
+		if err := c.write(fileOfVersion(document.Version), document.Canonical()); err != nil {
+			return err
+		}
 	}
-	return c.pin(next)
+
+	// The adoptions come first. After a crash, the next call finds that their document is not pinned yet.
+	if err := c.write(fileAdoptions, lines); err != nil {
+		return err
+	}
+	return c.write(fileDocument, light.Latest().Canonical())
 }

@@ -2,7 +2,6 @@ package offline
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
@@ -53,18 +53,14 @@ func (im *importer) importNewest(ctx context.Context) error {
 }
 
 func (im *importer) importOne(ctx context.Context, info *snapshot.Info) error {
-	cfg := fsm.Config{Region: im.region, Document: func(digest [32]byte) ([]byte, bool) {
-		text, err := im.Source.DocumentText(ctx, hex.EncodeToString(digest[:]))
-		return text, err == nil
-	}}
-
 	// A forged state can claim that any document was once in force. So signatures must lead from each trusted one.
-	for _, cfg.Own = range im.trusted {
-		if err := im.Snapshots.Verify(ctx, info.Size, cfg); err != nil {
+	for _, doc := range im.trusted {
+		if err := im.Snapshots.Verify(ctx, info.Size, certificate.NewClient(doc)); err != nil {
 			return err
 		}
 	}
 
+	cfg := fsm.Config{Region: im.region, Own: im.trusted[len(im.trusted)-1]}
 	source, err := openTiles(ctx, im.Source, info)
 	if err != nil {
 		return err

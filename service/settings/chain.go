@@ -10,10 +10,9 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -36,7 +35,7 @@ type head struct {
 
 // evidence supplies the texts that prove a head. It is a region or a [chainFolder], and may lie.
 type evidence interface {
-	AdoptionText(ctx context.Context, version int64) ([]byte, error)
+	certificate.Source
 	DocumentText(ctx context.Context, digest string) ([]byte, error)
 }
 
@@ -51,17 +50,10 @@ func unproven(format string, args ...any) error {
 // does not change.
 type chain struct {
 	region string
-	links  []link            // the first is the origin
-	layer  *fsm.RegionRules  // may be nil
-	texts  map[string][]byte // the evidence, by the names of its files
+	light  *certificate.Client // its given document is the origin's
+	layer  *fsm.RegionRules    // may be nil
+	texts  map[string][]byte   // the evidence, by the names of its files
 	policy *Policy
-}
-
-type link struct {
-	*federation.Document
-
-	digest   string
-	recovery *pci.Envelope // the newest proof of region.recover up to this document; may be nil
 }
 
 func newChain(from *origin) (*chain, error) {
@@ -70,23 +62,24 @@ func newChain(from *origin) (*chain, error) {
 		return nil, fmt.Errorf("read the document of region %.63q: %w", from.Region, err)
 	}
 
-	first := link{Document: document, digest: hexOf(document.Digest())}
-	begun := &chain{region: from.Region, links: []link{first}, texts: map[string][]byte{}}
+	begun := &chain{region: from.Region, light: certificate.NewClient(document), texts: map[string][]byte{}}
 	begun.setPolicy()
 	return begun, nil
 }
 
 func hexOf(digest [32]byte) string { return fmt.Sprintf("%x", digest) }
 
-func (c *chain) last() link { return c.links[len(c.links)-1] }
+func (c *chain) first() certificate.Document { return c.light.Documents()[0] }
+func (c *chain) last() certificate.Document  { return c.light.Latest() }
 
 // index returns the position of a document in the chain, or -1.
 func (c *chain) index(digest string) int {
-	return slices.IndexFunc(c.links, func(l link) bool { return l.digest == digest })
+	hasDigest := func(d certificate.Document) bool { return hexOf(d.Digest()) == digest }
+	return slices.IndexFunc(c.light.Documents(), hasDigest)
 }
 
 func (c *chain) head() head {
-	newest := head{Version: c.last().Version, Digest: c.last().digest}
+	newest := head{Version: c.last().Version, Digest: hexOf(c.last().Digest())}
 	if c.layer != nil {
 		newest.RegionRules = c.layer.Proof.Canonical()
 	}
@@ -98,13 +91,13 @@ func (c *chain) setPolicy() {
 	if c.layer != nil {
 		own = c.layer.Layer
 	}
-	c.policy = regionPolicy(c.region, c.last().digest, &c.last().Constitution, own)
+	c.policy = regionPolicy(c.region, hexOf(c.last().Digest()), &c.last().Constitution, own)
 }
 
 // follow returns the chain that leads to a head. With an error, it returns as much as it could verify, and never less
 // than c. The error matches errUnproven unless the evidence did not answer.
 func (c *chain) follow(ctx context.Context, to head, from evidence) (*chain, error) {
-	next := &chain{region: c.region, links: slices.Clone(c.links), layer: c.layer, texts: maps.Clone(c.texts)}
+	next := &chain{region: c.region, light: c.light, layer: c.layer, texts: maps.Clone(c.texts)}
 	err := next.extend(ctx, to, from)
 	if errors.Is(err, errUnproven) {
 		if restored := next.afterRestore(ctx, to, from); restored != nil {
@@ -118,7 +111,7 @@ func (c *chain) follow(ctx context.Context, to head, from evidence) (*chain, err
 		err = cmp.Or(err, next.takeLayer(ctx, to.RegionRules, c.last(), from))
 	}
 
-	if next.last().digest == c.last().digest && next.layer == c.layer {
+	if next.last().Digest() == c.last().Digest() && next.layer == c.layer {
 		return c, err
 	}
 	next.setPolicy()
@@ -128,73 +121,65 @@ func (c *chain) follow(ctx context.Context, to head, from evidence) (*chain, err
 // extend appends the documents up to a head.
 func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 	for c.last().Version < to.Version {
-		version := c.last().Version + 1
-		text, err := from.AdoptionText(ctx, version)
-		if err != nil && !errors.Is(err, client.ErrNotFound) {
+		next := c.light.Clone()
+		err := next.Follow(ctx, from, c.last().Version+1)
+		switch {
+		case errors.Is(err, fsm.ErrRemoval):
+			return unproven("%w. If the removal is genuine, ask an operator for a new invitation, "+
+				"and run `bizra up --team INVITATION`", err)
+		case errors.Is(err, certificate.ErrAdoption), errors.Is(err, client.ErrNotFound):
+			return unproven("%w", err)
+		case err != nil:
 			return err
 		}
-		if err == nil {
-			err = c.adopt(text)
-		}
-		if err != nil {
-			return unproven("version %d of the federation document: %w", version, err)
+
+		if err := c.take(next); err != nil {
+			return err
 		}
 	}
 
-	if c.last().digest != to.Digest {
+	if hexOf(c.last().Digest()) != to.Digest {
 		return unproven("the node's version %d of the federation document does not follow version %d",
 			to.Version, c.last().Version)
 	}
 	return nil
 }
 
-// adopt verifies the text of an adoption, and appends its document.
-func (c *chain) adopt(text []byte) error {
-	value, err := pci.Parse(text, pci.Limits{BytesMax: 2 * federation.DocumentBytesMax, DepthMax: 2 * pci.DepthMax})
-	if err != nil {
-		return err
-	}
-	adoption := fsm.ReadAdoption(pci.ReadObject(value))
-	document, err := adoption.Check(c.last().Document)
-	if err != nil {
-		return err
-	}
-	if _, found := document.Region(c.region); !found {
-		return fmt.Errorf("it has no region %s", c.region)
+// take puts the documents of a light client in force, and keeps their evidence.
+func (c *chain) take(light *certificate.Client) error {
+	if _, found := light.Latest().Region(c.region); !found {
+		return unproven("version %d of the federation document: it has no region %s", light.Latest().Version, c.region)
 	}
 
-	next := link{Document: document, digest: hexOf(document.Digest()), recovery: c.last().recovery}
-	if adoption.Proof != nil && adoption.Proof.Payload.Action == action.RegionRecover {
-		next.recovery = adoption.Proof
+	for _, document := range light.Documents()[1:] {
+		if name := adoptionFile(document.Version); c.texts[name] == nil {
+			c.texts[name] = document.Adoption().AppendCanonical(nil)
+		}
 	}
-	c.links = append(c.links, next)
-	c.texts[adoptionFile(document.Version)] = adoption.AppendCanonical(nil)
+	c.light = light
 	return nil
 }
 
-// afterRestore returns the other chain of a region that was restored from an older backup, or nil. Its recovery must be
-// the newest one, and the operators of c must have signed it. Otherwise a removed operator could branch off.
+// afterRestore returns the other chain of a region that was restored from an older backup, or nil.
 func (c *chain) afterRestore(ctx context.Context, to head, from evidence) *chain {
 	if onlyLags := c.index(to.Digest) >= 0; onlyLags {
 		return nil
 	}
 
-	other := &chain{region: c.region, links: []link{c.links[0]}, texts: map[string][]byte{}}
-	if other.extend(ctx, to, from) != nil || other.last().recovery == nil {
+	restored := c.light.Restored(ctx, from, to.Version)
+	if restored == nil || hexOf(restored.Latest().Digest()) != to.Digest {
 		return nil
 	}
 
-	recovery := other.last().recovery
-	known := c.last().recovery
-	isNewest := known == nil || recovery.TimestampMicros() > known.TimestampMicros()
-	if !isNewest || len(c.last().Regions) > 1 || c.last().CheckOperators(c.region, recovery, nil) != nil {
+	other := &chain{region: c.region, texts: map[string][]byte{}}
+	if other.take(restored) != nil {
 		return nil
 	}
 	return other
 }
 
 // takeLayer replaces the region's layer by a later one. known is the newest document that this machine had before.
-func (c *chain) takeLayer(ctx context.Context, proof []byte, known link, from evidence) error {
+func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.Document, from evidence) error {
 	const advice = "if the region was restored, an operator must apply its rules again"
 	if len(proof) == 0 {
 		if c.layer != nil {
@@ -233,21 +218,21 @@ func (c *chain) isLater(layer, than *fsm.RegionRules) bool {
 
 // operatorsFor returns the document whose operators must have signed a layer.
 func (c *chain) operatorsFor(
-	ctx context.Context, layer *fsm.RegionRules, known link, from evidence,
+	ctx context.Context, layer *fsm.RegionRules, known certificate.Document, from evidence,
 ) (*federation.Document, error) {
 	named := c.index(hexOf(layer.Document))
 
 	// An operator whose removal is known could name a document from before that. A first layer can only tighten.
-	if c.layer != nil && named < c.index(known.digest) {
-		return known.Document, nil
+	if c.layer != nil && named < c.index(hexOf(known.Digest())) {
+		return known.Federation(), nil
 	}
 	if named >= 0 {
-		return c.links[named].Document, nil
+		return c.light.Documents()[named].Federation(), nil
 	}
 
 	// The layer is older than the origin, and may be the work of former operators. Each document vouches for the one
 	// before it.
-	document := c.links[0].Document
+	document := c.first().Federation()
 	for document.CheckOperators(c.region, layer.Proof, nil) != nil {
 		if document.Version == 1 || document.Digest() == layer.Document {
 			break

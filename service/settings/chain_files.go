@@ -71,7 +71,7 @@ func chainsOutside(dir string) string {
 }
 
 func (s *Settings) chainFolders(verified *chain) []chainFolder {
-	name := homefile.KeyOf(verified.region + " " + verified.links[0].digest)
+	name := homefile.KeyOf(verified.region + " " + hexOf(verified.first().Digest()))
 	inside := chainFolder(s.Path(dirChains, name))
 	if !s.Protected() {
 		return []chainFolder{inside}

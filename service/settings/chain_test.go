@@ -2,6 +2,7 @@ package settings
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -21,6 +22,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/test/kit/histories"
 )
 
 // voter is what a node of region a says about the rules. Its methods return changed copies, so a test can branch.
@@ -325,4 +327,44 @@ func FuzzChain(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The workstation belongs to the first region, a. Region b has joined with version 2.
+func TestARecoveryKeyCannotRemoveARegionThatTheMachineTrusts(t *testing.T) {
+	two := fsmtest.New(2, 1, onlyRule("strict"), fsmtest.Later(2), func(d *federation.Document) {
+		d.Regions[0].RecoveryKey = fsmtest.Key("recovery").Public()
+		d.Regions[1].Generation = 2
+	})
+	honest := voter{federation: two, texts: map[string][]byte{}, millis: 1_800_000_000_000}
+	home := joined(t, honest)
+	refresh(t, home, honest)
+	wantRules(t, home, "after joining", "strict")
+
+	alone := two.Next(func(d *federation.Document) {
+		d.Regions = d.Regions[:1]
+		onlyRule("loose")(d)
+	})
+	proof := honest.sign("recovery", action.FederationAdopt, alone.Adopts())
+
+	reported := refresh(t, home, honest.adopted(alone, proof))
+	wantRules(t, home, "after a removal that a verifier refuses", "strict")
+	if !strings.Contains(reported.Unproven, "bizra up --team") {
+		t.Errorf("the warning is %q, want it to say how to trust the new document", reported.Unproven)
+	}
+}
+
+func TestForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
+		succeed(t, err)
+		got, err := begun.follow(t.Context(), head{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
+
+		want, wantErr := c.Last, error(nil)
+		if c.Fails == histories.Document {
+			want, wantErr = c.Trusted, errUnproven
+		}
+		if !errors.Is(err, wantErr) || got.last().Digest() != want.Digest() {
+			t.Errorf("%s: got version %d (%v), want version %d (%v)", c.Name, got.last().Version, err, want.Version, wantErr)
+		}
+	}
 }

@@ -107,7 +107,7 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 	if err = cmp.Or(err1, err2); err == nil {
 		// Anybody can sign under a document of their own.
 		_, err1 = fsm.Query(state, func(v *fsm.View) ([]byte, error) { return v.DocumentText(doc.Digest()) })
-		_, _, _, err2 = certificate.WithoutWitnesses(note, doc)
+		_, err2 = certificate.NewClient(doc).Verify(note)
 		err = cmp.Or(err1, err2)
 	}
 	if err != nil {

@@ -392,10 +392,12 @@ func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.I
 		return nil, err
 	}
 
-	b := certificate.Bundle{Entry: entry}
-	if b.Certificate, _, _, err = certificate.WithoutWitnesses(note, doc); err != nil {
+	verified, err := certificate.NewClient(doc).Verify(note)
+	if err != nil {
 		return nil, err
 	}
+
+	b := certificate.Bundle{Certificate: verified.Note(), Entry: entry}
 	if b.Entry.Path, err = tiles.Include(entry.Index); err != nil {
 		return nil, err
 	}

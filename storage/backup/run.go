@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,6 +66,7 @@ func Lasting(err error) bool {
 // Source is the node whose ledger is copied. [client.Client] implements it.
 type Source interface {
 	audit.Source
+	certificate.Source
 	Status(ctx context.Context) (*client.Status, error)
 	EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error)
 	Snapshots(ctx context.Context, token string) (*client.Snapshots, error)
@@ -116,16 +116,18 @@ func (r *Report) Err() error {
 
 type run struct {
 	Config
-	node   *mirror
-	was    *checkpoint.Checkpoint // nil on the first run
-	served []byte                 // certificate of the new entries
-	now    *checkpoint.Checkpoint
-	first  int64 // the node has pruned the entries before it
-	tiles  *audit.Tiles
-	chain  chain
-	last   bundle // last bundle that was read
-	failed error  // errors from writing tiles of hashes
-	report Report
+	node      *mirror
+	documents documents
+	was       *checkpoint.Checkpoint // nil on the first run
+	served    []byte                 // certificate of the new entries
+	first     int64                  // the node has pruned the entries before it
+	report    Report
+
+	// The fields below are set only once the certificate is verified.
+	now    checkpoint.Checkpoint
+	tiles  *audit.Tiles // of the tree of now
+	last   bundle       // last bundle that was read
+	failed error        // errors from writing tiles of hashes
 }
 
 // Run brings a backup up to date.
@@ -150,7 +152,11 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
 	r := &run{Config: cfg, node: &mirror{Source: cfg.Source, dir: cfg.Dir}}
-	err = r.update(ctx)
+	r.documents = documents{ctx: ctx, source: r.node, inForce: map[[32]byte][]byte{}}
+	verified, err := r.begin(ctx)
+	if err == nil {
+		err = r.update(ctx, verified)
+	}
 	if errors.Is(err, client.ErrPruned) {
 		err = fmt.Errorf("a backup has all entries from the first, but the node has pruned some that %s lacks: "+
 			"choose a voter with an archive, or continue a copy of the archive (%w)", cfg.Dir, err)
@@ -158,10 +164,12 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	return r.report, err
 }
 
-func (r *run) update(ctx context.Context) error {
-	if err := r.begin(ctx); err != nil {
-		return err
-	}
+// update makes all changes to the backup. It reads entries only through the hashes of a verified certificate, so an
+// entry that no quorum has signed can neither add nor erase anything.
+func (r *run) update(ctx context.Context, verified certificate.Verified) error {
+	r.now = verified.Checkpoint()
+	r.tiles = audit.NewTiles(ctx, r.node, r.Token, tlog.Tree{N: r.now.Size, Hash: r.now.Root})
+
 	if err := r.copyEntries(ctx); err != nil {
 		return err
 	}
@@ -182,44 +190,40 @@ func (r *run) update(ctx context.Context) error {
 	return nil
 }
 
-// begin finds out what to copy. It returns an error if the node's ledger does not continue the backup.
-func (r *run) begin(ctx context.Context) (err error) {
+// begin finds out what to copy, and writes nothing. It returns the node's certificate, unless the light client refuses
+// that or the node's ledger does not continue the backup.
+func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) {
 	fed, err := r.federation(ctx)
 	if err != nil {
-		return err
+		return none, err
 	}
 
 	r.report.Federation = fed.Federation
 	r.report.Region = fed.Region
 	r.was, err = r.Dir.newest(ctx)
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
-		return err
+		return none, err
 	}
 	if r.was != nil && (r.was.Federation() != fed.Federation || r.was.Region() != fed.Region) {
-		return fmt.Errorf("%s has a backup of region %q of %q, but the node belongs to region %q of %q: %w",
+		return none, fmt.Errorf("%s has a backup of region %q of %q, but the node belongs to region %q of %q: %w",
 			r.Dir, r.was.Region(), r.was.Federation(), fed.Region, fed.Federation, errOtherRegion)
 	}
-	if err := r.awaitCertificate(ctx); err != nil {
-		return err
+
+	claimed, err := r.awaitCertificate(ctx)
+	if err != nil {
+		return none, err
 	}
-	if r.now.Federation() != fed.Federation || r.now.Region() != fed.Region {
-		return fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q",
-			audit.ErrNotValid, fed.Region, fed.Federation, r.now.Origin)
+	if claimed.Federation() != fed.Federation || claimed.Region() != fed.Region {
+		return none, fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q",
+			audit.ErrNotValid, fed.Region, fed.Federation, claimed.Origin)
 	}
 
-	tree := tlog.Tree{N: r.now.Size, Hash: r.now.Root}
-	r.tiles = audit.NewTiles(ctx, r.node, r.Token, tree)
-	r.chain = chain{ctx: ctx, source: r.node, trusted: r.Document, texts: map[[32]byte][]byte{}}
-	if r.was == nil {
-		return r.checkCertificate(false)
+	if r.was != nil {
+		if err := r.continues(ctx, claimed); err != nil {
+			return none, err
+		}
 	}
-	if err := r.continues(); err != nil {
-		return err
-	}
-	if !r.All {
-		err = r.chain.resume(r.was.DocumentDigest)
-	}
-	return errors.Join(err, r.checkCertificate(false))
+	return r.verify(ctx, claimed)
 }
 
 // federation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
@@ -247,10 +251,10 @@ func (r *run) federation(ctx context.Context) (*client.Federation, error) {
 
 // awaitCertificate waits for a certificate of all entries that the node has now. After certificateWait, it accepts the
 // newest one.
-func (r *run) awaitCertificate(ctx context.Context) error {
+func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpoint, err error) {
 	status, err := r.Source.Status(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	r.first = status.Ledger.First
@@ -258,43 +262,44 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)
 		if err == nil {
-			if r.now, err = fsm.UnverifiedCheckpoint(r.served); err != nil {
-				return fmt.Errorf("%w: the node's checkpoint: %w", audit.ErrNotValid, err)
+			if claimed, err = fsm.UnverifiedCheckpoint(r.served); err != nil {
+				return nil, fmt.Errorf("%w: the node's checkpoint: %w", audit.ErrNotValid, err)
 			}
-			r.report.Missing = max(0, status.Ledger.Size-r.now.Size)
+			r.report.Missing = max(0, status.Ledger.Size-claimed.Size)
 		}
 
 		none := errors.Is(err, client.ErrNotFound)
 		switch {
 		case err != nil && !none:
-			return err
+			return nil, err
 		case err == nil && (r.report.Missing == 0 || r.report.Leaderless), err == nil && time.Now().After(until):
-			return nil
+			return claimed, nil
 		case time.Now().After(until):
-			return fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: "+
+			return nil, fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: "+
 				"run `bizra status` to see what is missing: %w",
 				err)
 		}
 
 		if err := periodic.Sleep(ctx, certificatePoll); err != nil {
-			return err
+			return nil, err
 		}
 	}
 }
 
 // continues checks that the node's ledger begins with that of the backup.
-func (r *run) continues() error {
+func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) error {
 	var err error
 	switch {
-	case r.now.Size < r.was.Size:
+	case claimed.Size < r.was.Size:
 		return fmt.Errorf("%w: it has %d entries, but the node's newest certificate covers %d: choose a node that is "+
 			"up to date. If the region has lost entries, keep this backup and start another one in a new directory",
-			ErrOlder, r.was.Size, r.now.Size)
-	case r.now.Size > r.was.Size:
-		err = r.tiles.CheckExtends(tlog.Tree{N: r.was.Size, Hash: r.was.Root})
-	case r.now.Root != r.was.Root:
+			ErrOlder, r.was.Size, claimed.Size)
+	case claimed.Size > r.was.Size:
+		tiles := audit.NewTiles(ctx, r.node, r.Token, tlog.Tree{N: claimed.Size, Hash: claimed.Root})
+		err = tiles.CheckExtends(tlog.Tree{N: r.was.Size, Hash: r.was.Root})
+	case claimed.Root != r.was.Root:
 		err = fmt.Errorf("%w: for %d entries, the backup has root %x, but the node has %x",
-			audit.ErrNotValid, r.was.Size, r.was.Root, r.now.Root)
+			audit.ErrNotValid, r.was.Size, r.was.Root, claimed.Root)
 	}
 
 	if errors.Is(err, audit.ErrNotValid) {
@@ -304,19 +309,6 @@ func (r *run) continues() error {
 			err)
 	}
 	return err
-}
-
-// checkCertificate verifies the newest certificate. Before the end of a run, the document that it names may still be
-// unknown.
-func (r *run) checkCertificate(end bool) error {
-	doc := cmp.Or(r.chain.document, r.Document)
-	if !end && (doc == nil || doc.Digest() != r.now.DocumentDigest) {
-		return nil
-	}
-	if _, _, _, err := certificate.WithoutWitnesses(r.served, doc); err != nil {
-		return fmt.Errorf("%w: the newest certificate, of %d entries: %w", audit.ErrNotValid, r.now.Size, err)
-	}
-	return nil
 }
 
 // copyEntries copies the bundles of entries that are not in the backup yet, and the hashes above them.
@@ -348,7 +340,7 @@ func (r *run) copyEntries(ctx context.Context) error {
 
 		first := number * torchwood.TileWidth
 		for i, text := range entries[from-first:] {
-			if err := r.chain.take(from+int64(i), text); err != nil {
+			if err := r.documents.take(from+int64(i), text); err != nil {
 				return err
 			}
 		}
@@ -387,13 +379,16 @@ type bundle struct {
 
 // finish writes the checkpoint. This makes the new entries part of the backup.
 func (r *run) finish() error {
-	if err := errors.Join(r.chain.finish(r.now), r.checkCertificate(true)); err != nil {
+	// The next run trusts this document, so a damaged copy is replaced even if no new entry names it.
+	current, err := r.documents.text(r.now.DocumentDigest)
+	if err != nil {
 		return err
 	}
+	r.documents.inForce[r.now.DocumentDigest] = current
 
 	r.report.Entries = r.now.Size
 	r.report.LogTime = r.now.TimeMillis
-	for digest, text := range r.chain.texts {
+	for digest, text := range r.documents.inForce {
 		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {
 			return err
 		}
@@ -422,7 +417,7 @@ func (r *run) repairCertificates() error {
 	if r.was == nil {
 		return nil
 	}
-	if r.Dir.checkCertificates(r.chain.ctx, r.was.Size) == nil && r.certificatesVerify() {
+	if r.Dir.checkCertificates(r.documents.ctx, r.was.Size) == nil && r.certificatesVerify() {
 		return nil
 	}
 	return os.RemoveAll(r.Dir.path(certificatesName))
@@ -430,15 +425,15 @@ func (r *run) repairCertificates() error {
 
 // certificatesVerify reports whether each listed certificate is valid under the document that it names.
 func (r *run) certificatesVerify() bool {
-	list, err := r.Dir.Certificates(r.chain.ctx, 0, math.MaxInt)
+	list, err := r.Dir.Certificates(r.documents.ctx, 0, math.MaxInt)
 	return err == nil && !slices.ContainsFunc(list.Certificates, func(listed client.Certificate) bool {
 		c, err := fsm.UnverifiedCheckpoint([]byte(listed.Note))
 		if err != nil || c.Size != listed.Size {
 			return true
 		}
-		doc, err := federation.Parse(r.chain.texts[c.DocumentDigest])
+		doc, err := federation.Parse(r.documents.inForce[c.DocumentDigest])
 		if err == nil {
-			_, _, _, err = certificate.WithoutWitnesses([]byte(listed.Note), doc)
+			_, err = certificate.NewClient(doc).Verify([]byte(listed.Note))
 		}
 		return err != nil
 	})

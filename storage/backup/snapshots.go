@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 )
 
@@ -51,12 +53,23 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		return r.Source.SnapshotPart(ctx, size, offset, r.Token)
 	}}
 
-	// A snapshot of another ledger must not push out a good one. Only a restore can check the state in it.
-	var header bytes.Buffer
-	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
+	inForce, err := federation.Parse(r.documents.inForce[r.now.DocumentDigest])
 	if err != nil {
 		return err
 	}
+
+	// A snapshot without a certificate, or of another ledger, must not push out a good one. Only a restore can check the
+	// state in it.
+	var header bytes.Buffer
+	verified, err := snapshot.Verify(ctx, certificate.NewClient(inForce), io.TeeReader(file, &header))
+	if errors.Is(err, certificate.ErrRetired) {
+		return nil // the node is about to write one under the present keys
+	}
+	if err != nil {
+		return err
+	}
+
+	info := verified.Checkpoint()
 	if info.Size != size {
 		return fmt.Errorf("%w: it is of %d entries, but was listed with %d", snapshot.ErrInvalid, info.Size, size)
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/lake/table"
@@ -100,14 +99,13 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 		"Otherwise keep this one as evidence, and run `bizra ledger audit`", ErrOtherLedger, s.Size, s.Origin, has.Size)
 }
 
-// A chain follows the federation documents of a ledger. An operator or a quorum must have signed each next one, so
-// neither a node nor a writer of the table can replace the keys that verify certificates.
+// A chain passes the federation documents of a ledger to the light client, so neither a node nor a writer of the table
+// can replace the keys that verify certificates.
 type chain struct {
-	trusted  *federation.Document // the user's, or nil
-	reached  bool                 // trusted is one of the documents
-	inForce  *federation.Document // the last one
-	versions certificate.Chain
-	lines    []byte // the value of propertyDocuments
+	trusted *federation.Document // the user's, or nil
+	light   *certificate.Client
+	inForce *federation.Document // the last one
+	lines   []byte               // the value of propertyDocuments
 }
 
 // readProperties returns a table's certificate and documents. It verifies the one under the others. A new table has a
@@ -115,18 +113,15 @@ type chain struct {
 func readProperties(
 	name table.Name, properties map[string]string, trusted *federation.Document,
 ) (has signed, c *chain, err error) {
-	c = &chain{trusted: trusted}
+	c = &chain{trusted: trusted, light: certificate.NewClient(trusted)}
 	if properties[propertySize] == "0" {
 		return has, c, nil
 	}
 
 	for line := range strings.Lines(properties[propertyDocuments]) {
-		v, err := pci.Parse([]byte(line), pci.Limits{
-			BytesMax: 2 * federation.DocumentBytesMax,
-			DepthMax: 2 * pci.DepthMax,
-		})
+		adoption, err := certificate.ParseAdoption([]byte(line))
 		if err == nil {
-			err = c.add(new(fsm.ReadAdoption(pci.ReadObject(v))))
+			err = c.add(adoption)
 		}
 		if err != nil {
 			return has, nil, fmt.Errorf("%w: its property %s: %w", ErrNotValid, propertyDocuments, err)
@@ -151,26 +146,21 @@ func readProperties(
 	return has, c, nil
 }
 
-func (c *chain) add(a *fsm.Adoption) (err error) {
-	var next *federation.Document
+func (c *chain) add(a *fsm.Adoption) error {
+	next, err := a.Parse()
 	switch {
+	case err != nil:
 	case c.inForce == nil:
-		next, err = a.Parse()
-	case a.Decision == nil && a.Proof == nil:
-		err = errors.New("nobody has signed it")
+		err = c.light.Begin(next)
 	default:
-		next, err = c.versions.Next(c.trusted, c.inForce, a)
+		err = c.light.Adopt(a)
 	}
-
 	if err != nil {
 		return fmt.Errorf("version %d of the federation document: %w", a.Version, err)
 	}
 
 	c.inForce = next
 	c.lines = append(a.AppendCanonical(c.lines), '\n')
-	if c.trusted != nil && c.trusted.Digest() == next.Digest() {
-		c.reached = true
-	}
 	return nil
 }
 
@@ -202,13 +192,22 @@ func (c *chain) verify(s signed) error {
 	if c.inForce == nil {
 		return errors.New("no federation document is in force")
 	}
-	_, _, _, err := certificate.WithoutWitnesses(s.note, c.inForce)
+	if err := certificate.CheckDocument(&s.Checkpoint, c.inForce); err != nil {
+		return err
+	}
+
+	// Before the user's document, a certificate only shows that the table is consistent: see [chain.vouched].
+	light := c.light
+	if !light.Reached() {
+		light = certificate.NewClient(c.inForce)
+	}
+	_, err := light.Verify(s.note)
 	return err
 }
 
 // vouched returns an error unless the user's document, if there is one, leads to the one in force.
 func (c *chain) vouched() error {
-	if c.trusted == nil || c.reached {
+	if c.trusted == nil || c.light.Reached() {
 		return nil
 	}
 	return fmt.Errorf("your federation document, version %d with digest %x, was never in force in these entries, "+

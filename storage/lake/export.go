@@ -170,7 +170,8 @@ func (x *export) attempt(ctx context.Context) (err error) {
 
 		// An older document of the same federation cannot check this certificate by itself. Any other must.
 		if x.trusted || d.Version >= x.head.Document || d.Name != x.head.Federation() {
-			if _, _, _, err := certificate.WithoutWitnesses(x.head.note, d); err != nil {
+			_, err := certificate.NewClient(d).Verify(x.head.note)
+			if err := cmp.Or(err, certificate.CheckDocument(&x.head.Checkpoint, d)); err != nil {
 				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w",
 					audit.ErrNotValid, x.head.Origin, err)
 			}

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -212,4 +213,16 @@ func forge(t testing.TB, name table.Name, rows []row, properties map[string]stri
 		t.Fatal(err)
 	}
 	return l
+}
+
+func TestForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		cfg := Config{Lake: must(table.Open(t.Context(), t.TempDir(), nil)), Source: c, Document: c.Trusted}
+		report, err := Export(t.Context(), cfg)
+
+		refused := errors.Is(err, audit.ErrNotValid) && report.Entries == 0
+		if c.Valid() && err != nil || !c.Valid() && !refused {
+			t.Errorf("%s: exported %d entries (%v), want it valid: %t", c.Name, report.Entries, err, c.Valid())
+		}
+	}
 }

@@ -155,9 +155,9 @@ func TestPropertiesAreVerified(t *testing.T) {
 			map[string]string{
 				propertyDocuments: documents[0] + `{"document":` + string(s.Document().Canonical()) + "}\n",
 			},
-			"nobody has signed",
+			"no operator has signed",
 		},
-		"other keys": {other.properties, "never in force"},
+		"other keys": {other.properties, "another version 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			properties := maps.Clone(f.properties)

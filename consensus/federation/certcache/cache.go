@@ -9,6 +9,7 @@
 package certcache
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
@@ -30,15 +31,28 @@ func New() *Cache {
 	return &Cache{newest: map[string]attest.NewCertificate{}, evidence: map[string]bool{}}
 }
 
-// Add stores a certificate, and reports whether it covers more entries than the previous one.
+// Add stores a certificate, and reports whether it is newer than the previous one. The later document counts first: a
+// node that was behind may have taken a certificate of any size from a quorum that had been retired.
 func (c *Cache) Add(cert attest.NewCertificate) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if was, ok := c.newest[cert.Origin]; ok && was.Size >= cert.Size {
+
+	was, known := c.newest[cert.Origin]
+	order := cmp.Or(cmp.Compare(documentOf(cert), documentOf(was)), cmp.Compare(cert.Size, was.Size))
+	if known && order <= 0 {
 		return false
 	}
 	c.newest[cert.Origin] = cert
 	return true
+}
+
+// documentOf returns the version of the document that a certificate names, or 0 for the zero value.
+func documentOf(cert attest.NewCertificate) int64 {
+	point, err := fsm.UnverifiedCheckpoint(cert.Note)
+	if err != nil {
+		return 0
+	}
+	return point.Document
 }
 
 // Newest returns the newest known certificate of a region. Its size is 0 if there is none.

@@ -144,9 +144,11 @@ func (f *Fetcher) Fetch(ctx context.Context, peers []peer.ID) error {
 
 func (f *Fetcher) newRequest() *request {
 	req := &request{Version: version}
-	for _, r := range f.Document().Regions {
-		if size := f.Cache.Size(r.Name); size > 0 {
-			req.Have = append(req.Have, regionSize{Region: r.Name, Size: size})
+	doc := f.Document()
+	for _, r := range doc.Regions {
+		// Any certificate under the document in force replaces one under an earlier document.
+		if newest := f.Cache.Newest(r.Name); documentOf(newest) >= doc.Version {
+			req.Have = append(req.Have, regionSize{Region: r.Name, Size: newest.Size})
 		}
 	}
 	return req

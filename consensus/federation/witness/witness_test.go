@@ -153,7 +153,7 @@ func TestWitnessCosigns(t *testing.T) {
 		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
 			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
 		}
-		if _, c, _, err := certificate.WithoutWitnesses(served, r.Document()); err != nil || c.Size != seal.Size {
+		if c, err := certificate.NewClient(r.Document()).Verify(served); err != nil || c.Checkpoint().Size != seal.Size {
 			t.Errorf("certificate %d: without witnesses: %v", i, err)
 		}
 	}

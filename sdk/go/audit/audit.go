@@ -154,7 +154,7 @@ func (a *audit) newest(ctx context.Context) (err error) {
 		return notValid("the node's checkpoint belongs to %q, but the node to %q", c.Origin, a.origin)
 	}
 	if d := a.cfg.Document; d != nil && d.Digest() == c.DocumentDigest {
-		if _, _, _, err := certificate.WithoutWitnesses(a.served, d); err != nil {
+		if _, err := certificate.NewClient(d).Verify(a.served); err != nil {
 			return notValid("the newest certificate, of %d entries: %w", c.Size, err)
 		}
 	}
@@ -355,15 +355,19 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 	}
 }
 
-// certified compares a certificate with the result of the entries up to its size.
+// certified compares a certificate with the result of the entries up to its size. The document of that time only shows
+// that the history is consistent: [audit.trusted] decides whether to trust it.
 func (a *audit) certified(served []byte, size int64) error {
-	signed, claimed, cosigners, err := certificate.WithoutWitnesses(served, a.machine.InForce())
-	if err == nil && (ledgerOf(claimed) != a.origin || claimed.Size != size) {
-		err = fmt.Errorf("it covers %d entries of %q, but the node listed it as a certificate of %q",
-			claimed.Size, claimed.Origin, a.origin)
-	}
+	verified, err := certificate.NewClient(a.machine.InForce()).Verify(served)
 	if err != nil {
 		return notValid("the certificate of %d entries: %w", size, err)
+	}
+
+	claimed := verified.Checkpoint()
+	if ledgerOf(&claimed) != a.origin || claimed.Size != size {
+		return notValid("the certificate of %d entries: "+
+			"it covers %d entries of %q, but the node listed it as a certificate of %q",
+			size, claimed.Size, claimed.Origin, a.origin)
 	}
 
 	v, err := a.machine.View()
@@ -393,7 +397,7 @@ func (a *audit) certified(served []byte, size int64) error {
 		return fmt.Errorf("audit: seal %d entries: %w", size, err)
 	}
 
-	res, err := a.machine.ApplyCertificate(signed)
+	res, err := a.machine.ApplyCertificate(verified.Note())
 	if err == nil && !res.Accepted() {
 		err = fmt.Errorf("it was refused: %s", res.Refusal)
 	}
@@ -403,13 +407,13 @@ func (a *audit) certified(served []byte, size int64) error {
 
 	a.after = size
 	a.report.Certificates++
-	a.report.Attested = &Attested{Checkpoint: *claimed, Cosigners: cosigners}
+	a.report.Attested = &Attested{Checkpoint: claimed, Cosigners: verified.Cosigners()}
 	return nil
 }
 
 // recheck checks the certificate once more if there are no new entries.
 func (a *audit) recheck() error {
-	_, c, cosigners, err := certificate.WithoutWitnesses(a.served, a.machine.InForce())
+	verified, err := certificate.NewClient(a.machine.InForce()).Verify(a.served)
 	if err != nil {
 		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
 	}
@@ -423,19 +427,20 @@ func (a *audit) recheck() error {
 	if err := errors.Join(err, v.Close()); err != nil {
 		return err
 	}
+
+	c := verified.Checkpoint()
 	if string(seal.Body()) != string(c.Body()) {
 		return notValid("an earlier audit found the attested checkpoint %q, but the node now has %q: "+
 			"two certificates of the region contradict each other", seal.Body(), c.Body())
 	}
 
 	a.report.Certificates++
-	a.report.Attested = &Attested{Checkpoint: *c, Cosigners: cosigners}
+	a.report.Attested = &Attested{Checkpoint: c, Cosigners: verified.Cosigners()}
 	a.cfg.Progress(a.tree.N, a.tree.N)
 	return a.trusted()
 }
 
-// trusted returns an error if the ledger's document is older than the auditor's, because nobody vouches for it then.
-// It also does if one region alone has replaced the auditor's document of several regions.
+// trusted returns an error unless the light client gets from the auditor's document to the newest certificate.
 func (a *audit) trusted() error {
 	d := a.cfg.Document
 	if d == nil {
@@ -446,22 +451,18 @@ func (a *audit) trusted() error {
 			"but the given one has version %d: use the version in force, or a node that is up to date",
 			a.machine.InForce().Version, d.Version)
 	}
-	if len(d.Regions) == 1 {
-		return nil
-	}
 
-	v, err := a.machine.View()
+	light := certificate.NewClient(d)
+	err := fsm.WithView(a.machine, light.FollowLedger)
+	if errors.Is(err, certificate.ErrAdoption) {
+		return notValid("%w", err)
+	}
 	if err != nil {
 		return err
 	}
 
-	var removed error
-	err = v.Adoptions(func(next *fsm.Adoption) bool {
-		if next.Version == d.Version+1 && next.Proof != nil {
-			removed = notValid("version %d of the federation document: %w", next.Version, certificate.ErrRemoval)
-		}
-		return next.Version > d.Version+1
-	})
-
-	return errors.Join(removed, err, v.Close())
+	if _, err := light.Verify(a.served); err != nil {
+		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
+	}
+	return nil
 }

@@ -50,6 +50,16 @@ def test_entry_of_a_child_is_never_taken_for_an_own_one(case: dict[str, Any]) ->
         assert verify(*CASES[case["name"]]) == record
 
 
+@pytest.mark.parametrize("case", vectors("histories.json")["cases"], ids=lambda case: case["name"])
+def test_forged_histories(case: dict[str, Any]) -> None:
+    try:
+        verify(case["bundle"], case["trusted"])
+        fails = ""
+    except NotValid as error:
+        fails = error.step
+    assert fails == case["fails"]
+
+
 def test_canonical_form() -> None:
     for case in vectors("canonical.json")["cases"]:
         value = parse(case["json"].encode(), 1 << 20, 32)

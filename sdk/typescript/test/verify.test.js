@@ -23,6 +23,13 @@ test("the verifier of the pages is a fresh build", () => {
   assert.ok(readFileSync(file, "utf8") === build(), "node/page/static/verifier.js is out of date: run `npm run build-page` in sdk/typescript");
 });
 
+test("the package and the pages refuse every forged history", async () => {
+  const page = await import(`data:text/javascript;base64,${readFileSync(file, "base64")}`);
+  for (const verifier of [sdk, page]) {
+    for (const c of vectors("histories").cases) assert.equal(verdict(verifier, c.bundle, c.trusted).fails, c.fails, c.name);
+  }
+});
+
 test("the package and the pages agree with every shared vector", async () => {
   const page = await import(`data:text/javascript;base64,${readFileSync(file, "base64")}`);
   assert.ok(cases.some((c) => c.valid) && cases.some((c) => !c.valid));

@@ -3,6 +3,7 @@
 package testregion
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -136,7 +137,9 @@ func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map
 		if name == c.Region() {
 			continue
 		}
-		line, err := certificate.Cosign(c.Body(), name, fed.Cosign[name], CosignSeconds)
+
+		withGeneration := strings.TrimPrefix(fed.Document.Origin(name), fed.Document.Name+"/")
+		line, err := certificate.Cosign(c.Body(), withGeneration, fed.Cosign[name], CosignSeconds)
 		must(t, err)
 		lines[name] = line
 	}

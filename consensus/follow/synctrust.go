@@ -1,0 +1,98 @@
+package follow
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/snapshot"
+)
+
+// lightClient returns the client that verifies snapshots. It begins with the latest document that this node knows,
+// which a replica may have reached before the node itself.
+func (a *syncAttempt) lightClient() (*certificate.Client, error) {
+	cfg := &a.follower.cfg
+	client := certificate.NewClient(a.Machine().Own)
+
+	// A document that the client refuses proves nothing, so it does not count as known.
+	err := fsm.WithView(cfg.Replica, client.FollowLedger)
+	if err != nil && !errors.Is(err, certificate.ErrAdoption) {
+		return nil, err
+	}
+	if cfg.inform == nil {
+		return client, nil
+	}
+	return client, cfg.inform(client)
+}
+
+// inform tells the light client of a mirror about the documents in all mirrors, and about this region's last vote.
+func (c *Mirror) inform(client *certificate.Client) error {
+	cfg := &c.set.cfg
+	for _, region := range cfg.Regions {
+		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
+		_ = c.set.Of(region).Read(client.FollowLedger)
+	}
+
+	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
+	if err != nil {
+		return err
+	}
+	vote, err := lock.LastVote()
+	if err != nil {
+		return err
+	}
+
+	client.ForVote(cfg.OwnRegion, vote.Document)
+	return nil
+}
+
+// verifyAgain verifies the certificate of a finished import. An import can take days and survives restarts, so the node
+// may have learned since its beginning that the keys were retired.
+func (a *syncAttempt) verifyAgain() error {
+	client, err := a.lightClient()
+	if err != nil {
+		return err
+	}
+
+	imported, err := fsm.Open(a.store, a.Machine())
+	if err != nil {
+		return unusable(err)
+	}
+
+	err = fsm.WithView(imported, func(v *fsm.View) error {
+		_, note, err := v.NewestCertificate()
+		if err := errors.Join(err, client.FollowLedger(v)); err != nil {
+			return err
+		}
+		_, err = client.Verify(note)
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("%w: %w: %w", snapshot.ErrInvalid, snapshot.ErrUntrusted, err)
+	}
+	return errors.Join(err, imported.Close())
+}
+
+// snapshotClaim is the claim of a peer whose snapshot the light client refuses.
+func snapshotClaim() *claim { return newClaim(RefusedSnapshot, nil) }
+
+// blameSnapshots reports another region if most of its voters offer only snapshots that the light client refuses. If it
+// returns an error, Run must end with it.
+func (f *Follower) blameSnapshots() error {
+	peers := f.peers()
+	refused := &Refused{
+		Origin:   f.cfg.Region,
+		Index:    f.at.size,
+		Code:     RefusedSnapshot,
+		Agreeing: f.history.claimants(*snapshotClaim(), peers),
+		Peers:    len(peers),
+	}
+	if !refused.Most() {
+		return nil
+	}
+
+	refused.Detail = cut(f.untrusted.Error())
+	f.metrics.refused.WithLabelValues(refused.Code).Inc()
+	return f.cfg.OnRefused(refused)
+}

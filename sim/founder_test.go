@@ -1,0 +1,323 @@
+package sim
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	snapshots "github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/p2p"
+)
+
+// addRegions adds regions one by one, as the guide does.
+func (w *World) addRegions(t *testing.T, names ...string) {
+	for _, name := range names {
+		region := w.newcomer(name)
+		w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+		w.join(t, name)
+		w.quiet(t, 20*time.Second)
+	}
+}
+
+// sideLedger is a ledger of region a that its operator makes beside the real one.
+type sideLedger struct {
+	t         *testing.T
+	m         *fsm.Machine
+	index     uint64
+	snapshots *snapshots.Folder
+}
+
+func newSideLedger(t *testing.T, documents func([32]byte) ([]byte, bool)) *sideLedger {
+	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a", Document: documents})
+	noError(t, err)
+	return &sideLedger{t: t, m: m, snapshots: snapshots.NewFolder(t.TempDir())}
+}
+
+func (s *sideLedger) apply(command []byte) fsm.Result {
+	s.index++
+	results, err := s.m.Apply([]fsm.Command{{Index: s.index, Term: 1, Data: command}})
+	noError(s.t, err)
+	for _, r := range results[0].Receipts {
+		if !r.Accepted() {
+			s.t.Fatalf("a proof of the side ledger was refused: %+v", r)
+		}
+	}
+	return results[0]
+}
+
+func (s *sideLedger) open(agent *fsmtest.Sender) {
+	proof := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprint("x", s.index)}, "")
+	s.apply(fsm.EncodeProofs(agent.NowMillis, [][]byte{proof.Canonical()}))
+}
+
+// withTail returns the real ledger of a with one more entry, which no checkpoint covers.
+func (w *World) withTail(t *testing.T, agent string) (s *sideLedger) {
+	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+		s = newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
+			text, err := v.DocumentText(digest)
+			return text, err == nil
+		})
+		size, _ := v.Ledger().Size()
+		entries, err := v.Ledger().Entries(0, size, 1<<30)
+		noError(t, err)
+		return s.m.ApplyEntries(entries)
+	}))
+	s.open(w.Fed.Agent(agent, w.wallMillis()))
+	return s
+}
+
+// invent returns another history of a. It has a snapshot under the first document, in which a alone is a quorum. Only
+// the keys of a are used.
+func (w *World) invent(t *testing.T, first *federation.Document) *sideLedger {
+	const days = 365 // after that many, the hashes of the first day are pruned
+	s := newSideLedger(t, nil)
+	agent := w.Fed.Agent("invented", w.wallMillis()-(days+1)*fsmtest.DayMillis)
+	agent.Follow(first)
+	s.apply(fsm.EncodeGenesis(agent.NowMillis, first.Canonical()))
+	for range 256 {
+		s.open(agent)
+	}
+	for range days {
+		agent.NowMillis += fsmtest.DayMillis
+		s.open(agent)
+	}
+
+	s.apply(w.Fed.Certify(s.apply(fsm.EncodeSeal()).Seal))
+	list, err := s.snapshots.Update(t.Context(), s.m)
+	noError(t, err)
+	noError(t, s.m.Prune(t.Context(), list[0].First()))
+
+	second := w.documents[2]
+	operator := w.Fed.Operator("a", w.wallMillis())
+	operator.Follow(first)
+	data := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", second.Digest())}
+	s.apply(fsm.EncodeAdopt(operator.NowMillis, operator.Sign(action.FederationAdopt, data, "").Canonical(), second.Canonical()))
+	return s
+}
+
+// catchUp copies the regions' decisions about the later documents from b's ledger, and returns a checkpoint.
+func (s *sideLedger) catchUp(w *World) *checkpoint.Checkpoint {
+	for version := int64(3); version <= w.Fed.Document.Version; version++ {
+		noError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
+			d, err := v.DecisionOf(version)
+			noError(s.t, err)
+			step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
+			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.documents[version].Canonical()))
+			return nil
+		}))
+	}
+	return s.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+}
+
+// impostor takes the place of a's voter, and serves side ledgers with the ordinary server.
+type impostor struct {
+	host.Host
+	w       *World
+	region  *ByzantineRegion
+	caught  network.StreamHandler
+	servers []*follow.Server
+}
+
+func (w *World) takeOverA(t *testing.T) *impostor {
+	region := w.MakeByzantine("a")
+	voter := w.Nodes("a")[0]
+	noError(t, voter.Stop())
+	h, err := w.net.NewHost(p2p.HostKey(voter.key))
+	noError(t, err)
+	return &impostor{Host: h, w: w, region: region}
+}
+
+func (i *impostor) SetStreamHandler(_ protocol.ID, handle network.StreamHandler) { i.caught = handle }
+func (i *impostor) RemoveStreamHandler(protocol.ID)                              {}
+
+func (i *impostor) handler(s *sideLedger) network.StreamHandler {
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+	noError(s.t, access.SetDocument(i.w.Fed.Document))
+	i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
+		Host: i, Access: access, Region: "a", Logger: slog.New(slog.DiscardHandler),
+		Source: follow.Source{
+			Feed:      follow.NewFeed(s.m.Size()),
+			Age:       func() time.Duration { return 0 },
+			Lend:      func(read func(*fsm.View) error) error { return fsm.WithView(s.m, read) },
+			Snapshots: func() *snapshots.Folder { return s.snapshots },
+		},
+		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
+	}))
+	return i.caught
+}
+
+func (i *impostor) endStreams() {
+	for _, s := range i.servers {
+		_ = s.Close()
+	}
+	i.servers = nil
+}
+
+func (i *impostor) stop() { i.endStreams(); _ = i.Close() }
+
+// emptyMirrors shows one uncertified entry and then another. Mirrors that begin again get the result of then.
+func (i *impostor) emptyMirrors(one, other *sideLedger, then func() network.StreamHandler) {
+	i.Host.SetStreamHandler(p2p.ProtocolEntries, i.handler(one))
+	<-time.After(20 * time.Second)
+	i.endStreams()
+
+	before, after := i.handler(other), then()
+	var emptied sync.Map
+	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
+		from := s.Conn().RemotePeer()
+		if _, size := rangeOfMirrorOfA(i.w.node(from)); size == 0 { // the request says so too
+			emptied.Store(from, true)
+		}
+		if _, empty := emptied.Load(from); empty {
+			after(s)
+		} else {
+			before(s)
+		}
+	})
+	<-time.After(40 * time.Second)
+}
+
+func rangeOfMirrorOfA(n *Node) (first, size int64) {
+	if up := n.Running(); up != nil {
+		_ = up.ReadMirror("a", func(v *fsm.View) error {
+			first, _ = v.Ledger().First()
+			size, _ = v.Ledger().Size()
+			return nil
+		})
+	}
+	return first, size
+}
+
+// tell sends a message to regions, and returns their cosignatures of a checkpoint.
+func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, regions ...string) map[string][]byte {
+	doc, lines := i.w.Fed.Document, map[string][]byte{}
+	for range 3 {
+		for _, name := range regions {
+			request := &attest.Exchange{Version: 1, Region: "a", Document: doc.Version, Messages: [][]byte{message}, Evidence: []string{}}
+			var response attest.Exchange
+			noError(t, p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response))
+			for _, m := range response.Messages {
+				if s, err := attest.Open(m, doc); err == nil && s.Kind == attest.KindCosignature && *s.Checkpoint == *c {
+					lines[s.Region] = s.Line
+				}
+			}
+		}
+		<-time.After(2 * time.Second)
+	}
+	return lines
+}
+
+func (w *World) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
+	w.attested(t, time.Minute, "a", w.submit(t, "a", 3))
+	w.quiet(t, 10*time.Second)
+	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+		_, note, err := v.NewestCertificate()
+		noError(t, err)
+		c, _, err = certificate.Verify(note, w.Fed.Document)
+		return err
+	}))
+	return c
+}
+
+// The founder was a quorum by itself under version 1. It makes the other regions discard their mirrors, and then offers
+// a snapshot of an invented history with a certificate of that version. They are honest and keep all entries.
+func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
+	founderAlone := func(c *Config) {
+		c.Regions, c.Voters, c.Members = 1, 1, 0
+		c.ownLedgers, c.prunes, c.NoMemo = true, true, true
+		c.Change = fsmtest.Open
+		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
+	}
+
+	for _, others := range [][]string{{"b"}, {"b", "c", "d"}} {
+		t.Run(fmt.Sprint(1+len(others), " regions"), func(t *testing.T) {
+			bubble(t, founderAlone, func(t *testing.T, w *World) {
+				first := w.Fed.Document
+				w.addRegions(t, others...)
+				old := w.certifiedOfA(t)
+
+				one, other := w.withTail(t, "one"), w.withTail(t, "other")
+				invented := w.invent(t, first)
+				rewritten := invented.catchUp(w)
+
+				a := w.takeOverA(t)
+				defer a.stop()
+				a.emptyMirrors(one, other, func() network.StreamHandler { return a.handler(invented) })
+
+				note, err := checkpoint.Sign(rewritten, w.Fed.LogKeys["a"])
+				noError(t, err)
+				lines := a.tell(t, a.region.message(attest.KindCheckpoint, note), rewritten, others...)
+				if len(lines) > 0 {
+					t.Errorf("%d regions cosigned a history that contradicts the %d certified entries", len(lines), old.Size)
+				}
+
+				for _, name := range others {
+					if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
+						t.Errorf("the mirror in %s has %d entries, want it to refuse the snapshot", name, size)
+					}
+					w.wantSnapshotAlarm(t, name, "a")
+				}
+			})
+		})
+	}
+}
+
+func (w *World) wantSnapshotAlarm(t *testing.T, by, about string) {
+	t.Helper()
+	w.Auditor.mu.Lock()
+	defer w.Auditor.mu.Unlock()
+
+	alarm := w.Auditor.raised[accusation{attest.AlarmRefuses, by, about}]
+	if !strings.Contains(fmt.Sprint(alarm), snapshots.ErrUntrusted.Error()) {
+		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.raised, by, about)
+	}
+}
+
+// The others mirror a new generation from scratch, and it gets no certificate before they have done so.
+func TestAPrunedRegionIsReadmitted(t *testing.T) {
+	bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		w.outliveATile(t, 6)
+
+		keeps := w.kept(t, "a")
+		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+
+		w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
+		w.wantAllPrunedWithoutAlarm(t)
+	})
+}
+
+// When the region returns, every certificate needs its vote, and one signer of the latest snapshot has left.
+func TestARegionThatWasAwayDuringARemovalCosignsAgain(t *testing.T) {
+	bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		away := w.Nodes("c")
+		for _, n := range away {
+			noError(t, n.Stop())
+		}
+
+		w.outliveATile(t, 6)
+		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
+		noError(t, start(away))
+
+		w.attested(t, 5*time.Minute, "a", w.submit(t, "a", 1))
+	})
+}

@@ -1,0 +1,126 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// verify returns the node's certificate if the light client gets to it from the caller's document, and from that of the
+// backup. It writes nothing.
+func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verified certificate.Verified, err error) {
+	anchors, err := r.anchors(claimed)
+	if err != nil {
+		return verified, err
+	}
+
+	for _, anchor := range anchors {
+		if claimed.Document < anchor.Version {
+			return verified, fmt.Errorf("%w: the trusted federation document, version %d with digest %x, "+
+				"was never in force in this ledger, which ends under version %d",
+				audit.ErrNotValid, anchor.Version, anchor.Digest(), claimed.Document)
+		}
+
+		light := certificate.NewClient(anchor)
+		err := light.Follow(ctx, r.Source, claimed.Document)
+		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, client.ErrNotFound) {
+			return verified, fmt.Errorf("%w: the node does not show how its document follows version %d: %w",
+				audit.ErrNotValid, anchor.Version, err)
+		}
+		if err != nil {
+			return verified, err
+		}
+
+		if verified, err = light.Verify(r.served); err != nil {
+			return verified, fmt.Errorf("%w: the newest certificate, of %d entries: %w",
+				audit.ErrNotValid, claimed.Size, err)
+		}
+	}
+	return verified, nil
+}
+
+// anchors returns the documents that a run trusts. There is at least one.
+func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Document, err error) {
+	if r.Document != nil {
+		anchors = append(anchors, r.Document)
+	}
+
+	var digest [32]byte
+	switch {
+	case r.was == nil && r.Document == nil:
+		digest = claimed.DocumentDigest // the first run has only the node's word
+	case r.was != nil && (r.Document == nil || r.Document.Version < r.was.Document):
+		digest = r.was.DocumentDigest // an old document of the caller must not revive keys that the backup saw retired
+	default:
+		return anchors, nil
+	}
+
+	text, err := r.documents.text(digest)
+	if err != nil {
+		return nil, err
+	}
+	doc, err := federation.Parse(text)
+	return append(anchors, doc), err
+}
+
+// documents copies the federation documents and lock reports that certified entries name.
+type documents struct {
+	ctx     context.Context
+	source  *mirror
+	inForce map[[32]byte][]byte // the texts of those that came in force, by digest
+}
+
+func (d *documents) text(digest [32]byte) ([]byte, error) {
+	text, err := d.source.DocumentText(d.ctx, fmt.Sprintf("%x", digest))
+	if err == nil && federation.DigestOf(text) != digest {
+		err = fmt.Errorf("%w: the text of federation document %x has another digest", audit.ErrNotValid, digest)
+	}
+	return text, err
+}
+
+// take reads a certified entry, and fetches the document or the report that it names. Without that, nobody can execute
+// the entry again. Parsing is slow, so take skips entries whose text cannot name a document.
+func (d *documents) take(index int64, entry []byte) error {
+	if !mayNameDocument(index, entry) {
+		return nil
+	}
+
+	e, err := fsm.ParseEntry(entry)
+	if err != nil {
+		return fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, index, err)
+	}
+	digest, names := e.NeedsDocument()
+	if !names {
+		return nil
+	}
+
+	text, err := d.text(digest)
+	if err != nil {
+		return err
+	}
+	if _, adopts := e.PutsInForce(); adopts {
+		d.inForce[digest] = text
+		return nil
+	}
+	return put(d.source.dir.path(namedName, documentFile(digest)), text)
+}
+
+func mayNameDocument(index int64, data []byte) bool {
+	if index == 0 {
+		return true
+	}
+
+	return bytes.Contains(data, []byte(action.FederationAdopt)) ||
+		bytes.Contains(data, []byte(action.FederationApprove)) ||
+		bytes.Contains(data, []byte(action.RegionRecover)) ||
+		bytes.Contains(data, []byte(`"kind":"`+fsm.EntryDocument))
+}

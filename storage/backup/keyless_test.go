@@ -1,0 +1,106 @@
+package backup_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"maps"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// keyless is a source that has the ledger, as every member does, and no key of the region.
+type keyless struct {
+	backup.Source
+	log  ledger.View
+	note []byte
+}
+
+func (k keyless) Checkpoint(context.Context) ([]byte, error) { return k.note, nil }
+
+func (k keyless) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return k.log.Tile(t) }
+
+func (k keyless) Status(ctx context.Context) (*client.Status, error) {
+	status, err := k.Source.Status(ctx)
+	if err == nil {
+		status.Role = "member"
+	}
+	return status, err
+}
+
+// extended returns a source whose ledger is that of the backup, and one invented entry.
+func (r *rig) extended(action string, data map[string]any, change func(*checkpoint.Checkpoint)) keyless {
+	note, err := r.dir.Checkpoint(r.t.Context())
+	r.must(err)
+	point, err := fsm.UnverifiedCheckpoint(note)
+	r.must(err)
+
+	st := store.NewMemory()
+	log, err := ledger.Open(st)
+	r.must(err)
+	txn := store.NewTxn(st)
+	tiles := audit.NewTiles(r.t.Context(), r.dir, "", tlog.Tree{N: point.Size, Hash: point.Root})
+	for log.Size() < point.Size {
+		_, entries, err := tiles.Entries(log.Size() / ledger.TileWidth)
+		r.must(err)
+		for _, entry := range entries {
+			_, err := log.Append(txn, entry)
+			r.must(err)
+		}
+	}
+
+	stranger := fsmtest.New(1, 1).Agent("stranger", point.TimeMillis)
+	invented := fsm.Entry{
+		Kind: fsm.EntryProof, Region: "a", Index: point.Size, TimeMillis: point.TimeMillis, Envelope: stranger.Sign(action, data, ""),
+	}
+	_, err = log.Append(txn, invented.AppendCanonical(nil))
+	r.must(err)
+	r.must(st.Commit(txn.Writes()))
+
+	point.Size = log.Size()
+	point.Root, err = log.Root()
+	r.must(err)
+	change(point)
+	note, err = checkpoint.Sign(point, stranger.Key)
+	r.must(err)
+	return keyless{r, ledger.View{Reader: st}, note}
+}
+
+func TestAnUncertifiedEntryChangesNothing(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "archive")
+	r := newAgedRig(t, backup.Dir(dir), dir)
+	r.run()
+	before := r.files()
+
+	for names, change := range map[string]func(*checkpoint.Checkpoint){
+		"the document in force": func(*checkpoint.Checkpoint) {},
+		"an unknown document":   func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ },
+		"a later version":       func(c *checkpoint.Checkpoint) { c.Document++ },
+	} {
+		source := r.extended("text.erase", map[string]any{"region": "a", "agent_id": r.author.AgentID}, change)
+		trusting, withoutDocument, repairing := r.config(), r.config(), r.config()
+		withoutDocument.Document = nil
+		repairing.All = true
+
+		for _, cfg := range []backup.Config{trusting, withoutDocument, repairing} {
+			cfg.Source = source
+			if _, err := backup.Run(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) {
+				t.Errorf("the checkpoint names %s: got %v, want ErrNotValid", names, err)
+			}
+			if !maps.EqualFunc(before, r.files(), bytes.Equal) {
+				t.Fatalf("the checkpoint names %s, and the run has changed the archive", names)
+			}
+		}
+	}
+}

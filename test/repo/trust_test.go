@@ -1,0 +1,43 @@
+package repo
+
+import (
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// bypasses finds calls of functions that take their caller's word, outside the packages that may make them.
+func bypasses(t *testing.T, root string, callers map[string]string) (findings []string) {
+	t.Helper()
+	for _, file := range files(t, root, `\.go$`) {
+		pkg := path.Dir(file)
+		if strings.HasSuffix(file, "_test.go") || matches("sim/... test/...", pkg) {
+			continue
+		}
+
+		text := read(t, root, file)
+		for _, call := range slices.Sorted(maps.Keys(callers)) {
+			if strings.Contains(text, call) && !matches(callers[call], pkg) {
+				findings = append(findings, fmt.Sprintf("%s calls %s): use certificate.Client", file, call))
+			}
+		}
+	}
+	return findings
+}
+
+// Package fsm cannot import the light client, so its types cannot demand one.
+func TestNothingBypassesTheLightClient(t *testing.T) {
+	callers := map[string]string{
+		".CheckStep(":         "fsm fsm/certificate",
+		".CheckQuorum(":       "fsm fsm/certificate fsm/federation",
+		"fsm.BeginImport(":    "fsm/snapshot",
+		"certificate.Verify(": "consensus/federation/attest",
+	}
+	expectNone(t, bypasses(t, repository, callers))
+
+	planted := plant(t, map[string]string{"node/sync.go": "fsm.BeginImport(ctx)"})
+	expect(t, bypasses(t, planted, callers), "node/sync.go calls fsm.BeginImport()")
+}
