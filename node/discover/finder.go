@@ -123,6 +123,21 @@ func (f *Finder) Approved() *federation.Document {
 	return f.history.approved
 }
 
+// Pinned returns the document that a pinned finder's invitation names, once the finder has found a voter. Unlike the
+// later ones, it does not rest on the word of the region, so a light client begins with it.
+func (f *Finder) Pinned() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for _, c := range f.history.changes {
+		if c.id() == f.history.trusted {
+			doc, _ := federation.Parse(c.Document) // the history has parsed it before
+			return doc
+		}
+	}
+	return nil
+}
+
 // State returns what the finder has learned.
 func (f *Finder) State() []byte {
 	text, _ := json.Marshal(f.learned()) // it has only bytes and texts

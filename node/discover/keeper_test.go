@@ -220,6 +220,9 @@ func TestAnInvitationPinsTheRemovals(t *testing.T) {
 		if shown, approved := finder.Document().Version, finder.Approved().Version; shown != 2 || approved != 1 {
 			t.Errorf("version %d is shown and version %d approved, want 2 and 1", shown, approved)
 		}
+		if got := finder.Pinned(); got.Digest() != pin.Document {
+			t.Errorf("the pinned document has version %d, want the invitation's", got.Version)
+		}
 	})
 }
 

@@ -63,7 +63,7 @@ type Standing = p2p.Standing
 type Admission struct {
 	Standing // waiting or active
 
-	Document *federation.Document // the newest one that was verified
+	Document *federation.Document // that the line names; later ones need the light client
 	Region   string
 	Finder   *discover.Finder // uses the host
 	Voters   []byte           // its state
@@ -80,10 +80,9 @@ func Redeem(ctx context.Context, h host.Host, line *invitation.Line, who Newcome
 	}
 
 	who.Role = line.Role
-	admission := &Admission{Region: line.Region, Finder: finder}
+	admission := &Admission{Document: finder.Pinned(), Region: line.Region, Finder: finder}
 	for deadline := time.Now().Add(patience); ; {
-		admission.Document = finder.Document()
-		proof, err := joinProof(admission.Document, line, who)
+		proof, err := joinProof(finder.Document(), line, who)
 		if err != nil {
 			return nil, err
 		}

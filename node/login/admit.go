@@ -25,6 +25,9 @@ type User struct {
 // the context stays only if the region may still admit its keys. Calling Redeem again then continues.
 func (c *Context) Redeem(ctx context.Context, line *invitation.Line, user User) error {
 	err := c.redeem(ctx, line, user)
+	if err == nil {
+		c.followSinceInvitation(ctx, user.Version)
+	}
 	if err == nil || !c.Pending {
 		return err
 	}
@@ -34,6 +37,18 @@ func (c *Context) Redeem(ctx context.Context, line *invitation.Line, user User) 
 		return errors.Join(err, c.Remove())
 	}
 	return err
+}
+
+// followSinceInvitation pins the documents that came after the line's own. The login counts even if that fails: the
+// next command tries again, and reports the error.
+func (c *Context) followSinceInvitation(ctx context.Context, version string) {
+	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+
+	if conn, err := c.Connect(version); err == nil { //nolint:contextcheck // closing it has its own timeout
+		_ = c.followNewer(ctx, conn)
+		_ = conn.Close()
+	}
 }
 
 func (c *Context) redeem(ctx context.Context, line *invitation.Line, user User) error {
@@ -89,7 +104,7 @@ func (c *Context) redeem(ctx context.Context, line *invitation.Line, user User) 
 
 	return c.Finish(Admission{
 		Holder:    admitted.Name,
-		Document:  admitted.Finder.Approved(),
+		Document:  admitted.Document,
 		Addresses: line.Addresses,
 		Voters:    admitted.Finder.State(),
 	})

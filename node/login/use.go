@@ -91,7 +91,11 @@ func (c *Context) catchUp(conn *Connection) error {
 	if conn.wrote.Load() && c.IsOperator() {
 		conn.voters.Refresh(ctx)
 	}
+	return c.followNewer(ctx, conn)
+}
 
+// followNewer follows the region's documents if its voters have shown a later one than the pinned one.
+func (c *Context) followNewer(ctx context.Context, conn *Connection) error {
 	pinned, err := c.Document()
 	if err != nil || conn.voters.Document().Version <= pinned.Version {
 		return err

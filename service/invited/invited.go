@@ -44,7 +44,7 @@ type Agent struct {
 	Key      *pci.PrivateKey
 	CallKey  []byte // a secret of all agents with this invitation, for the ids of their calls; it admits nobody
 	Region   string
-	Document *federation.Document // in force when it first joined
+	Document *federation.Document // that its invitation names
 
 	conn  *login.Connection
 	link  *leasedLink

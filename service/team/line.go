@@ -16,7 +16,7 @@ import (
 // InvitationID returns the [Team.Invitation] for a line.
 func InvitationID(line *invitation.Line) string { return fmt.Sprintf("%.8x", line.Key().Public()) }
 
-// Behind returns the team to which a line leads, with its verified document. It does not use the line.
+// Behind returns the team to which a line leads, with the document that it names. It does not use the line.
 func Behind(ctx context.Context, line *invitation.Line, version string) (*Team, error) {
 	host, err := login.NewHost(nil, version)
 	if err != nil {
@@ -29,7 +29,7 @@ func Behind(ctx context.Context, line *invitation.Line, version string) (*Team, 
 		return nil, fmt.Errorf("nothing changed: %w", err)
 	}
 
-	document := finder.Document()
+	document := finder.Pinned()
 	return &Team{
 		Version:    fileVersion,
 		Addresses:  line.Addresses,
