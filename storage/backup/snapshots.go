@@ -58,8 +58,8 @@ func (r *run) copySnapshot(ctx context.Context) error {
 		return err
 	}
 
-	// A snapshot without a certificate, or of another ledger, must not push out a good one. Only a restore can check the
-	// state in it.
+	// A snapshot without a certificate, or of another ledger, must not push out a good one. Only a restore can check
+	// the state in it.
 	var header bytes.Buffer
 	verified, err := snapshot.Verify(ctx, certificate.NewClient(inForce), io.TeeReader(file, &header))
 	if errors.Is(err, certificate.ErrRetired) {

@@ -136,7 +136,8 @@ func decided(was, next *fsmtest.Federation, regions ...string) fsm.Adoption {
 	decision := &federation.Decision{Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 	for _, name := range regions {
 		signature := fsmtest.Sign(was.Cosign[name], was.Document.VoteText(vote))
-		decision.Endorsements = append(decision.Endorsements, federation.Endorsement{Region: name, Signature: signature})
+		endorsement := federation.Endorsement{Region: name, Signature: signature}
+		decision.Endorsements = append(decision.Endorsements, endorsement)
 	}
 	return fsm.Adoption{Version: vote.Version, Document: next.Document.Canonical(), Decision: decision}
 }
