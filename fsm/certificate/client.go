@@ -186,8 +186,9 @@ func (c *Client) FollowLedger(v *fsm.View) error {
 // Restored returns a client for the other chain of a lone region that was restored from an older backup, or nil. That
 // chain begins at the same given document, and is followed in the source up to a version.
 //
-// This is the only way to leave a chain. The other one must have a later recovery than this one, signed by the latest
-// operators of this one. Otherwise a removed operator could branch off.
+// This is the only way to leave a chain. The other one must have a recovery that the latest operators of this one
+// have signed after all its adoptions. Otherwise a removed operator could branch off, also with the proof of a restore
+// that was only practiced.
 func (c *Client) Restored(ctx context.Context, source Source, version int64) *Client {
 	latest := c.Latest()
 	if len(latest.Regions) > 1 {
@@ -202,8 +203,9 @@ func (c *Client) Restored(ctx context.Context, source Source, version int64) *Cl
 		return nil
 	}
 
-	known := c.lastRecovery()
-	isLater := known == nil || recovery.TimestampMicros() > known.TimestampMicros()
+	isLater := !slices.ContainsFunc(c.trusted[1:], func(d Document) bool {
+		return d.adoption.Proof != nil && d.adoption.Proof.TimestampMicros() >= recovery.TimestampMicros()
+	})
 	if !isLater || latest.CheckOperators(latest.Regions[0].Name, recovery, nil) != nil {
 		return nil
 	}

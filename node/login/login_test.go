@@ -201,7 +201,8 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
 	data["entries"] = 1
 	data["root"] = strings.Repeat("1", 64)
-	recovery := fsm.Adoption{Document: restored.Document.Canonical(), Proof: operator.Sign(action.RegionRecover, data, "")}
+	afterward := first.Operator("a", someMillis+fsmtest.DayMillis)
+	recovery := fsm.Adoption{Document: restored.Document.Canonical(), Proof: afterward.Sign(action.RegionRecover, data, "")}
 
 	for follows, lost := range map[bool]*fsmtest.Federation{
 		true: first.Next(fsmtest.Stricter),

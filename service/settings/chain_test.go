@@ -249,7 +249,8 @@ func TestARestoredRegionIsFollowed(t *testing.T) {
 	refresh(t, home, lost)
 	wantRules(t, home, "before the restore", "lost region/lost")
 
-	refresh(t, home, backup.later().recovered("ada"))
+	backup.millis = lost.millis
+	refresh(t, home, backup.recovered("ada"))
 	wantRules(t, home, "after the restore", "first region/saved")
 
 	refresh(t, home, lost)
