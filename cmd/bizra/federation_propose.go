@@ -151,8 +151,9 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 		return err
 	}
 
-	// If there are signatures already, another operator wrote the document, and this one must see what it changes.
-	if len(signed.Signatures) > 0 {
+	// This operator must see what the document changes if somebody else wrote it: another operator who has signed
+	// it, or a region that asks for its readmission.
+	if len(signed.Signatures) > 0 || next.Readmitted() != nil {
 		showChanges(cmd, region, was, next)
 		if !opts.yes && isTerminal(cmd.InOrStdin()) {
 			if agreed, err := confirm(cmd, "Approve these changes?", false); !agreed {
@@ -167,7 +168,7 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 
 // showChanges prints what a document changes.
 func showChanges(cmd *cobra.Command, region *client.Client, was, next *federation.Document) {
-	mirrored := operate.MirroredEntries(cmd.Context(), region)
+	mirrored := operate.Mirrors(cmd.Context(), region)
 	changes := operate.RegionChanges(was, next, mirrored)
 	for i := range next.Regions {
 		if r := &next.Regions[i]; r.Generation == next.Version && r.Keeps.Entries == 0 {
@@ -319,7 +320,7 @@ func writeFederationStatus(
 			"\nThis node knows no proposed document. A new one of another region arrives within seconds. "+
 				"`bizra federation propose` makes one.")
 	}
-	mirrored := operate.MirroredEntries(ctx, region)
+	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {
 		next, _ := operate.Document(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
 		writeProposal(w, &st.Proposals[i], was, next, mirrored)

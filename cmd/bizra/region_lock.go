@@ -27,16 +27,16 @@ func newRegionLockCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lock REGION [--confirm SIZE:ROOT]",
 		Short: "Show the lock on another region, or confirm a checkpoint",
-		Args:  takes("another region"),
+		Args:  takes("REGION"),
 		Long: `lock shows this region's lock on another region, and the latest certificate of that region. This region
 cosigns only ledgers that provably extend its lock.
 
 The proof needs old hashes, which nodes keep for about a year. If this region was offline for longer, it cosigns nothing
 until its operators confirm a checkpoint with --confirm. That replaces the lock without a proof.
 
-Never take the checkpoint from REGION itself or from your own nodes. Ask the operators of the other regions to run this
-command, and confirm a certificate that they report under the federation's latest document. If you confirm a false
-checkpoint, your region counts as faulty.`,
+Never take the checkpoint from REGION itself, from a document that it proposes, or from your own nodes. Ask the
+operators of the other regions to run this command, and confirm a certificate that they report under the federation's
+latest document. If you confirm a false checkpoint, your region counts as faulty.`,
 		Example: `  bizra region lock eu
   bizra region lock eu --confirm 81920:9f2c…`,
 		RunE: opts.run,
@@ -84,10 +84,11 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 
 	certificate := "none known"
 	if origin.Certificate != "" {
-		certificate = fmt.Sprintf("%s, under version %d of the federation document",
+		certificate = fmt.Sprintf("%s (under version %d of the federation document)",
 			origin.Certificate, origin.CertificateVersion)
 	}
-	return showf(cmd, origin, "lock         %s\ncertificate  %s\n", cmp.Or(origin.Lock, "none"), certificate)
+	return showf(cmd, origin, "region       %s\nlock         %s\ncertificate  %s\n",
+		origin.Region, cmp.Or(origin.Lock, "none"), certificate)
 }
 
 // confirmCheckpoint asks the user, and then submits region.confirm.
@@ -104,17 +105,24 @@ func (opts *regionLockOptions) confirmCheckpoint(
 		return showf(cmd, origin, "the lock on region %s is already %s\n", origin.Region, lock)
 	}
 
-	if checkpoint.Size <= lock.Size && checkpoint != lock {
-		note(cmd, "WARNING: this region is locked on %d entries, and the checkpoint does not extend them. "+
-			"Continue only if region %s has lost them and no region has a certificate for them.",
-			lock.Size, origin.Region)
+	certified, _ := fsm.ParseTreeHead(origin.Certificate) // the zero value contradicts nothing
+	if certified.Size == checkpoint.Size && certified != checkpoint {
+		return fmt.Errorf("nothing changed, because this node has a certificate with another root: %s", certified)
 	}
-	if !opts.yes {
-		question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
-			"certified with this root?", checkpoint.Size, origin.Region)
-		if yes, err := confirm(cmd, question, false); !yes {
-			return cmp.Or(err, errors.New("nothing changed"))
-		}
+
+	if needed := origin.Unproven || origin.Pending || origin.Refusal != ""; !needed {
+		note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.", origin.Region)
+	}
+	if checkpoint.Size <= lock.Size && checkpoint != lock {
+		note(cmd, "WARNING: the checkpoint does not extend the present lock on %d entries. "+
+			"Continue only if no region has a certificate for that lock.", lock.Size)
+	}
+
+	question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
+		"certified with this root?", checkpoint.Size, origin.Region)
+	unattended := usagef("nothing changed: run this in a terminal, or add --yes")
+	if agreed, err := agree(cmd, opts.yes, question, unattended); !agreed {
+		return err
 	}
 
 	policy, err := region.Policy(cmd.Context())

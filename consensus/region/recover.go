@@ -17,8 +17,9 @@ import (
 // its own state, with a Raft configuration that lists only itself. It installs that like a snapshot from another
 // voter (swap.go). A crash therefore leaves the region either unchanged or recovered.
 
-var errNothingToRecover = errors.New("this voter is the only one of its region: start its node, " +
-	"there is nothing to recover")
+var errNothingToRecover = errors.New("this voter is the only one of its region, so there is nothing to recover. " +
+	"If this is its current disk, start its node. If it is an older copy, do not start it, because it would sign a " +
+	"second ledger: use `bizra ledger restore` with a backup instead")
 
 // Recovery turns the home of a stopped voter into that of its region's only voter.
 type Recovery struct {

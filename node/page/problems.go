@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // When a problem needs attention.
@@ -386,10 +387,19 @@ func (s *regionView) federationProblems() (list []Problem) {
 				"The other regions no longer attest its records. Earlier certificates stay valid.",
 				"Send its agents to another region, and ask its operators whether somebody restored a backup or "+
 					"has their key.")
+		case other.Unproven:
+			add(now, "This region cannot prove that the ledger of region "+other.Region+" extends what it cosigned",
+				"It does not attest that ledger.",
+				"If this region was offline for months, follow the runbook \"A region needs a confirmation\". "+
+					"Otherwise do not confirm anything, and ask the operators of "+other.Region+".")
 		case other.Diverged != "":
 			add(now, "The record of region "+other.Region+" breaks the rules",
 				"This region repeated one of its decisions with another result, and no longer attests its records.",
 				"Ask its operators which version of bizra they run.")
+		case other.Refusal == wire.RefusalNotExtending:
+			add(now, "The ledger of region "+other.Region+" contradicts this region's lock on it",
+				"This region does not attest that ledger.",
+				"Compare `bizra region lock "+other.Region+"` with the operators of the other regions.")
 		case other.Refuses != "":
 			add(now, "Region "+other.Region+" refuses to attest region "+s.Region,
 				format.Capital(strings.TrimSuffix(other.Refuses, "."))+".", "Ask its operators.")

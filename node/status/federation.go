@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/gossip"
@@ -157,7 +159,10 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 		of.Missing = r.Missing
 		of.Refuses = r.Refuses
 		of.Refusal = r.Refused
-		of.Diverged = r.Diverged
+		of.Unproven = of.Unproven || r.Refused == certificate.RefusedUnproven
+		if !of.Unproven {
+			of.Diverged = r.Diverged
+		}
 		of.Evidence = r.Evidence
 	}
 
@@ -171,8 +176,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 
 	for i := range status.Regions {
 		if certified := rp.Certificates.Checkpoint(status.Regions[i].Region); certified != nil {
-			status.Regions[i].Certificate = fsm.HeadOf(certified).String()
-			status.Regions[i].CertificateVersion = certified.Document
+			setCertificate(&status.Regions[i], certified)
 		}
 	}
 
@@ -180,6 +184,11 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	return rp.readIfOpen(func(v *fsm.View) error {
 		return addAttested(v, status, isVoter)
 	})
+}
+
+func setCertificate(region *wire.RegionStatus, certified *checkpoint.Checkpoint) {
+	region.Certificate = fsm.HeadOf(certified).String()
+	region.CertificateVersion = certified.Document
 }
 
 // addAttested adds what the ledger says about attestation: missing keys, pending regions and the newest certificate.
@@ -427,8 +436,8 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 
 // timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
 // that clients can read.
-func timeOf(certificate []byte, now time.Time) outcome.Time {
-	c, err := fsm.UnverifiedCheckpoint(certificate)
+func timeOf(note []byte, now time.Time) outcome.Time {
+	c, err := fsm.UnverifiedCheckpoint(note)
 	if err != nil {
 		return 0
 	}
@@ -514,7 +523,17 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 		}
 		if st.Blame != nil {
 			status.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
+			status.Unproven = st.Blame.Code == follow.RefusedUnproven
 		}
+
+		// After a restart, only the mirror has a certificate of a region that is down. A closed mirror shows none.
+		_ = c.Of(st.Region).Read(func(v *fsm.View) error {
+			seal, _, err := v.NewestCertificate()
+			if seal != nil {
+				setCertificate(&status, seal.Checkpoint())
+			}
+			return err
+		})
 
 		switch {
 		case st.Paused != "":

@@ -228,6 +228,9 @@ type AttestationStatus struct {
 	Evidence bool `json:"evidence,omitempty"`
 }
 
+// RefusalNotExtending is the [RegionStatus.Refusal] of a ledger that contradicts this region's lock.
+const RefusalNotExtending = "not-extending"
+
 // RegionStatus describes a voter's mirror of another region's ledger, and the votes between the two regions.
 type RegionStatus struct {
 	Region     string      `json:"region"`
@@ -267,6 +270,8 @@ type RegionStatus struct {
 	CertificateVersion int64 `json:"certificate_version,omitempty"`
 	// SIZE:ROOT of this region's lock on it, which every further vote must extend; only voters know it
 	Lock string `json:"lock,omitempty"`
+	// this region cannot compare its ledger with the lock, and may need a confirmation by its operators
+	Unproven bool `json:"unproven,omitempty"`
 	// this region has prepared to readmit it, and casts no votes for it until the next federation document
 	Frozen bool `json:"frozen,omitempty"`
 }

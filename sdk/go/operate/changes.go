@@ -10,14 +10,16 @@ import (
 
 	"github.com/rogpeppe/go-internal/diff"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// RegionChanges describes what the next federation document changes, with a line for each region. copied has the number
-// of entries that the node has executed of each other region's ledger.
-func RegionChanges(was, next *federation.Document, copied map[string]int64) (lines []string) {
+// RegionChanges describes what the next federation document changes, with a line for each region. mirrors is the result
+// of [Mirrors].
+func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (lines []string) {
 	for i := range was.Regions {
 		if _, stays := next.Region(was.Regions[i].Name); !stays {
 			lines = append(lines, was.Regions[i].Name+": leaves the federation")
@@ -38,11 +40,8 @@ func RegionChanges(was, next *federation.Document, copied map[string]int64) (lin
 				changes = []string{
 					fmt.Sprintf("returns with new keys and the first %d entries of its ledger", r.Keeps.Entries),
 				}
-				if lost := copied[r.Name] - r.Keeps.Entries; lost > 0 {
-					changes = append(changes, fmt.Sprintf("may change or drop the %d entries after them that "+
-						"were copied here", lost))
-				}
 			}
+			changes = append(changes, mirrors[r.Name].losses(r.Keeps.Entries)...)
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
 			changes = []string{"gets new keys"}
 		}
@@ -56,15 +55,33 @@ func RegionChanges(was, next *federation.Document, copied map[string]int64) (lin
 	return lines
 }
 
-// MirroredEntries returns the number of entries that a node has executed of each other region's ledger.
-func MirroredEntries(ctx context.Context, c *client.Client) map[string]int64 {
-	sizes := map[string]int64{}
-	if st, err := c.Status(ctx); err == nil { // the changes are useful without it too
-		for i := range st.Regions {
-			sizes[st.Regions[i].Region] = st.Regions[i].Size
-		}
+// Mirror counts the entries of another region's ledger that a node has replayed, and that it knows to be certified.
+type Mirror struct{ Entries, Certified int64 }
+
+// Mirrors describes a node's mirror of each other region.
+func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
+	mirrors := map[string]Mirror{}
+	status, err := c.Status(ctx)
+	if err != nil {
+		return mirrors // the changes are useful without it too
 	}
-	return sizes
+
+	for i := range status.Regions {
+		region := &status.Regions[i]
+		certificate, _ := fsm.ParseTreeHead(region.Certificate) // without one, no entry counts as certified
+		mirrors[region.Region] = Mirror{Entries: region.Size, Certified: certificate.Size}
+	}
+	return mirrors
+}
+
+// losses describes what a region gives up if it keeps only some entries.
+func (m Mirror) losses(keeps int64) []string {
+	lost := max(m.Entries, m.Certified) - keeps
+	if lost <= 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("may change or drop %s, of which %d are attested",
+		format.Count(lost, "known entry", "known entries"), max(0, m.Certified-keeps))}
 }
 
 // partChanges describes the changes of a region's operators, voters and market.

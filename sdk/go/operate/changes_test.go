@@ -15,17 +15,17 @@ func TestRegionChanges(t *testing.T) {
 		return &federation.Document{Regions: []federation.Region{r}}
 	}
 	for want, next := range map[string]federation.Region{
-		"eu: gets new keys":                          {CosignKey: federation.Key{1}},
-		"eu: returns with new keys and a new ledger": {Generation: 2},
+		"eu: gets new keys": {CosignKey: federation.Key{1}},
+		"eu: returns with new keys and a new ledger; may change or drop 90 known entries, of which 85 are attested": {Generation: 2},
 		"eu: returns with new keys and the first 90 entries of its ledger": {
 			Generation: 2,
 			Keeps:      federation.Kept{Entries: 90},
 		},
-		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop the 20 entries after them that were copied here": {
+		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which 15 are attested": {
 			Generation: 2, Keeps: federation.Kept{Entries: 70},
 		},
 	} {
-		if got := RegionChanges(of(federation.Region{}), of(next), map[string]int64{"eu": 90}); !slices.Equal(got, []string{want}) {
+		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Certified: 85}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
