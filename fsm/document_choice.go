@@ -248,8 +248,8 @@ func (m *Machine) stepDocument(payload []byte) error {
 	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
 }
 
-// mayPrepare checks the document of a prepare against the region's locks. A replay cannot do that, because locks are not
-// in the ledger.
+// mayPrepare checks the document of a prepare against the region's locks. A replay cannot do that, because locks are
+// not in the ledger.
 func (m *Machine) mayPrepare(c *documentCommand) (bool, error) {
 	if m.doc == nil {
 		return false, nil
@@ -467,32 +467,6 @@ func (v *View) Choice() (*Choice, error) {
 	c := &Choice{}
 	_, err := load(v.enc, v.snap, stateKeyOf(stateChoice, ""), c)
 	return c, err
-}
-
-// ApprovesReadmission reports whether the region's operators approve a next document that readmits an origin.
-func (v *View) ApprovesReadmission(origin string) (bool, error) {
-	doc, err1 := v.Document()
-	choice, err2 := v.Choice()
-	if err := errors.Join(err1, err2); err != nil {
-		return false, err
-	}
-
-	own, _ := doc.Region(v.region)
-	for _, digest := range choice.Approved(own) {
-		text, err := v.DocumentText(digest)
-		if err != nil {
-			return false, err
-		}
-		next, err := federation.Parse(text)
-		if err != nil {
-			return false, err
-		}
-
-		if readmitted := next.Readmitted(); readmitted != nil && readmitted.Name == origin {
-			return true, nil
-		}
-	}
-	return false, nil
 }
 
 // Adoption says how a federation document came in force.

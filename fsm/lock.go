@@ -163,10 +163,7 @@ func (m *Machine) freezeForReadmission(origin *federation.Region, proof tlog.Tre
 	if err != nil {
 		return false, err
 	}
-
-	kept := KeptHead(origin.Keeps)
-	onOneLedger := kept.extends(lock.Head, proof) || lock.Head.extends(kept, proof)
-	if !onOneLedger {
+	if !Consistent(lock.Head, KeptHead(origin.Keeps), proof) {
 		return false, nil
 	}
 

@@ -53,8 +53,8 @@ func ParseTreeHead(text string) (TreeHead, error) {
 	head.Size, _ = strconv.ParseInt(size, 10, 64)
 	validSize := head.Size > 0 && head.Size <= ledger.SizeMax
 	if !validSize || !pci.DecodeHex(head.Root[:], root) || head.String() != text {
-		return TreeHead{}, fmt.Errorf("%.100q is not SIZE:ROOT, a number of entries and 64 lowercase hexadecimal digits",
-			text)
+		return TreeHead{}, fmt.Errorf(
+			"%.100q is not SIZE:ROOT, a number of entries and 64 lowercase hexadecimal digits", text)
 	}
 	return head, nil
 }
@@ -70,9 +70,14 @@ func (h TreeHead) extends(earlier TreeHead, proof tlog.TreeProof) bool {
 	return ledger.CheckConsistency(proof, h.Size, h.Root, earlier.Size, earlier.Root) == nil
 }
 
+// Consistent reports whether proof shows that one of two tree heads is a prefix of the other.
+func Consistent(a, b TreeHead, proof tlog.TreeProof) bool {
+	return a.extends(b, proof) || b.extends(a, proof)
+}
+
 // Contains returns nil only if the ledger provably begins with head. Otherwise the error matches [ErrOtherRoot],
-// [ErrPruned] if the hashes are deleted, or [ledger.ErrOutOfRange] if the ledger is shorter; see [IsUnproven]. Any other
-// error is a storage failure.
+// [ErrPruned] if the hashes are deleted, or [ledger.ErrOutOfRange] if the ledger is shorter; see [IsUnproven]. Any
+// other error is a storage failure.
 func (v *View) Contains(head TreeHead) error {
 	if head.Size == 0 {
 		return nil
@@ -84,7 +89,8 @@ func (v *View) Contains(head TreeHead) error {
 		return err
 	}
 	if root != head.Root {
-		return fmt.Errorf("%w for its first %d entries: %x instead of %x", ErrOtherRoot, head.Size, root[:], head.Root[:])
+		return fmt.Errorf("%w for its first %d entries: %x instead of %x",
+			ErrOtherRoot, head.Size, root[:], head.Root[:])
 	}
 	return nil
 }

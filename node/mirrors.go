@@ -1,8 +1,12 @@
 package node
 
 import (
-	"github.com/libp2p/go-libp2p/core/peer"
+	"context"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/consensus/federation/mirrorquery"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -58,6 +62,7 @@ func (n *Node) startMirrors() {
 		Connected:   n.connected,
 		Own:         n.state,
 		OwnRegion:   n.home.Identity.Region,
+		Vouchers:    n.mirrorQueries().Vouchers,
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
 		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },
@@ -75,6 +80,31 @@ func (n *Node) startMirrors() {
 
 	n.mirrors.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
+}
+
+// mirrorQueries returns the service by which voters use each other's mirrors. It needs the node's host.
+func (n *Node) mirrorQueries() *mirrorquery.Service {
+	return &mirrorquery.Service{Host: n.host, Voters: n.allVoters, Read: n.readLedger, CosignKey: n.cosignKey}
+}
+
+// allVoters returns the other voters of the federation, with the regions that list them.
+func (n *Node) allVoters() map[peer.ID][]string {
+	voters := map[peer.ID][]string{}
+	for _, id := range n.roster.OtherVoters() {
+		voters[id] = []string{n.home.Identity.Region}
+	}
+
+	// A dishonest region can list another one's voter as its own.
+	for _, region := range n.access.ForeignRegions() {
+		for _, id := range n.access.ForeignVoters(region) {
+			voters[id] = append(voters[id], region)
+		}
+	}
+	return voters
+}
+
+func (n *Node) fetchProof(ctx context.Context, origin string, a, b fsm.TreeHead) (tlog.TreeProof, bool) {
+	return n.mirrorQueries().Proof(ctx, origin, a, b)
 }
 
 func (n *Node) newestCertificate(region string) (size int64, note []byte) {

@@ -169,9 +169,10 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	}
 
 	n.chooser = &amend.Driver{
-		Ledgers:   amend.Ledgers{Region: opened.Identity.Region, Document: n.Document, Read: n.readLedger},
-		CosignKey: n.cosignKey,
-		Log:       n.log,
+		Ledgers:    amend.Ledgers{Region: opened.Identity.Region, Document: n.Document, Read: n.readLedger},
+		FetchProof: n.fetchProof,
+		CosignKey:  n.cosignKey,
+		Log:        n.log,
 	}
 
 	n.ctx, n.cancel = context.WithCancel(context.Background())

@@ -116,6 +116,7 @@ func (n *Node) startServices() (err error) {
 	}
 
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
+	n.closers.Add(n.mirrorQueries().Serve(n.access).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}
@@ -182,7 +183,7 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Decided,
 		return submit.Decided{}, errors.Join(region.ErrFailed, err)
 	}
 	if reject := n.checkFitsParent(document); reject != nil {
-		return submit.Decided{Reject: reject}, nil
+		return submit.Decided{Reject: reject}, nil //nolint:nilerr // a denial is a result
 	}
 	return n.queue.Adopt(ctx, raw, document)
 }

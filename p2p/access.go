@@ -101,6 +101,7 @@ func Rules() []Rule {
 			[]Role{Foreign},
 			"voters of different regions exchange checkpoints, cosignatures and certificates",
 		},
+		{ProtocolMirror, []Role{Foreign, Voter}, "a voter whose mirror is behind asks for a proof or a voucher"},
 	}
 }
 

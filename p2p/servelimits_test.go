@@ -226,7 +226,7 @@ func TestSilentStreamsLeaveRoomForOtherPeers(t *testing.T) {
 	for voter := range federation.VotersMax {
 		for range defaultHostLimits().streamsPerPeer {
 			if scope, err := resources.OpenStream(peer.ID(fmt.Sprint("liar", voter)), network.DirInbound); err == nil {
-				defer scope.Done()
+				t.Cleanup(scope.Done)
 			}
 		}
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -243,16 +242,6 @@ func TestFederationChanges(t *testing.T) {
 			w.within(t, time.Minute, "every region to take over what others are bound to", func() bool { // otherwise it needs reports from regions that crash next
 				return !slices.ContainsFunc(w.names, func(name string) bool { return !w.votes(name) })
 			})
-
-			// A readmission needs a proof from each mirror, and a crashed region cannot serve missing entries.
-			w.within(t, time.Minute, "every region to mirror the kept entries", func() bool {
-				return !slices.ContainsFunc(w.names, func(name string) bool {
-					status, err := w.regions[name][0].Running().Status()
-					lags := func(r wire.RegionStatus) bool { return r.Region == lost && r.Size < keeps.Entries }
-					return err != nil || slices.ContainsFunc(status.Regions, lags)
-				})
-			})
-
 			for _, name := range crashed {
 				if err := w.regions[name][0].Crash(); err != nil {
 					t.Fatal(err)

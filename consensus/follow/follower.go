@@ -83,7 +83,7 @@ type Config struct {
 	// bound returns the part of the replica that a snapshot must not contradict.
 	bound func(*fsm.View) (fsm.TreeHead, error)
 	// inform tells the light client of state sync what else the node knows. It may be nil.
-	inform func(*certificate.Client) error
+	inform func(context.Context, *certificate.Client) error
 	// afterFrame may change the replica between two frames. It may be nil.
 	afterFrame func(sealedSize int64) error
 	// once makes Run return nil when a peer has no more entries, and blame nobody.

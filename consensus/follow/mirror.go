@@ -232,7 +232,12 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	}
 	if errors.Is(err, errLockUnproven) {
 		err = c.keepAndBlame(&Refused{
-			Origin: c.region, Index: replica.Size(), Code: RefusedUnproven, Detail: cut(err.Error()), Agreeing: 1, Peers: 1,
+			Origin:   c.region,
+			Index:    replica.Size(),
+			Code:     RefusedUnproven,
+			Detail:   cut(err.Error()),
+			Agreeing: 1,
+			Peers:    1,
 		}, err)
 	}
 	if errors.Is(err, ErrSynced) {

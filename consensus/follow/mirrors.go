@@ -18,6 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -115,6 +117,8 @@ type MirrorsConfig struct {
 	// Own is the state of this node's region, OwnRegion. It has the region's votes.
 	Own       fsm.ViewOpener
 	OwnRegion string
+	// Vouchers asks other voters to sign a checkpoint; see [certificate.Client.ForVote]. It may be nil.
+	Vouchers func(ctx context.Context, point *checkpoint.Checkpoint) []federation.Endorsement
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A mirror that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)

@@ -43,13 +43,13 @@ func (c *Mirror) lock() (fsm.TreeHead, error) {
 	return lock.Head, nil
 }
 
-// EntriesToKeep computes the result of [MirrorsConfig.Keep] for the mirror v: the largest checkpoint in it that is
+// EntriesToKeep computes the result of [MirrorsConfig.Keep] for a mirror: the largest checkpoint in it that is
 // certified, or that this node's region is bound to. certified is the latest certified checkpoint, and may be nil.
 // readOwn reads the state of this node's region.
 //
 // The lock counts even beyond the certificate, because a readmission needs a proof that reaches it.
 func EntriesToKeep(
-	region string, v *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
+	region string, mirror *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
 	var heads []fsm.TreeHead
 	if certified != nil {
@@ -77,7 +77,7 @@ func EntriesToKeep(
 	}
 
 	for _, head := range heads {
-		err := v.Contains(head)
+		err := mirror.Contains(head)
 		if err == nil {
 			keep = max(keep, head.Size)
 		} else if !fsm.IsUnproven(err) {
@@ -86,7 +86,7 @@ func EntriesToKeep(
 	}
 
 	// Only certified entries are pruned.
-	pruned, err := v.Ledger().First()
+	pruned, err := mirror.Ledger().First()
 	return max(keep, pruned), err
 }
 
@@ -101,24 +101,12 @@ func (c *Mirror) bound(v *fsm.View) (fsm.TreeHead, error) {
 	return fsm.TreeHead{Size: keep, Root: root}, err
 }
 
-// shunned reports whether there is evidence against a region, and this region's operators have not approved its
-// readmission. Once they have, the mirror must reach the entries that the region keeps, to compare them with the lock.
-func shunned(own *fsm.View, region string) (bool, error) {
-	hasEvidence, err := own.HasEvidence(region)
-	if err != nil || !hasEvidence {
-		return false, err
-	}
-
-	approved, err := own.ApprovesReadmission(region)
-	return !approved, err
-}
-
 // PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with
 // evidence against it, and of a region that exceeds its disk quota: its mirror and the asideBytes of its earlier ones
 // may take as much as is still free. So a region that records or starts over without end cannot stop this region or the
 // other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
-	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return shunned(v, region) })
+	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) })
 	if err == nil && hasEvidence {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}

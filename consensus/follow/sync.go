@@ -152,7 +152,7 @@ func (a *syncAttempt) build(ctx context.Context) error {
 	if err != nil {
 		return unusable(err)
 	}
-	return a.verifyAgain()
+	return a.verifyAgain(ctx)
 }
 
 // resume opens the import of an earlier attempt, if there is one.

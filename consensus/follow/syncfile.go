@@ -128,7 +128,7 @@ func (a *syncAttempt) begin(ctx context.Context, file io.Reader) error {
 		return err
 	}
 
-	client, err := a.lightClient()
+	client, err := a.lightClient(ctx)
 	if err != nil {
 		return err
 	}

@@ -1,17 +1,20 @@
 package follow
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 )
 
 // lightClient returns the client that verifies snapshots. It begins with the latest document that this node knows,
 // which a replica may have reached before the node itself.
-func (a *syncAttempt) lightClient() (*certificate.Client, error) {
+func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, error) {
 	cfg := &a.follower.cfg
 	client := certificate.NewClient(a.Machine().Own)
 
@@ -23,11 +26,11 @@ func (a *syncAttempt) lightClient() (*certificate.Client, error) {
 	if cfg.inform == nil {
 		return client, nil
 	}
-	return client, cfg.inform(client)
+	return client, cfg.inform(ctx, client)
 }
 
 // inform tells the light client of a mirror about the documents in all mirrors, and about this region's last vote.
-func (c *Mirror) inform(client *certificate.Client) error {
+func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
 	for _, region := range cfg.Regions {
 		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
@@ -43,14 +46,19 @@ func (c *Mirror) inform(client *certificate.Client) error {
 		return err
 	}
 
-	client.ForVote(cfg.OwnRegion, vote.Document)
+	client.ForVote(cfg.OwnRegion, vote.Document, func(point *checkpoint.Checkpoint) []federation.Endorsement {
+		if cfg.Vouchers == nil {
+			return nil
+		}
+		return cfg.Vouchers(ctx, point)
+	})
 	return nil
 }
 
 // verifyAgain verifies the certificate of a finished import. An import can take days and survives restarts, so the node
 // may have learned since its beginning that the keys were retired.
-func (a *syncAttempt) verifyAgain() error {
-	client, err := a.lightClient()
+func (a *syncAttempt) verifyAgain(ctx context.Context) error {
+	client, err := a.lightClient(ctx)
 	if err != nil {
 		return err
 	}

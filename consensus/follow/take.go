@@ -80,7 +80,7 @@ func (f *Follower) request() *requestBody {
 
 // take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its
 // signatures. No goroutine waits between frames.
-func (f *Follower) take(ctx context.Context, p peer.ID, stream Stream, votes bool) error {
+func (f *Follower) take(ctx context.Context, from peer.ID, stream Stream, votes bool) error {
 	in := &frameReader{stream: stream, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
@@ -101,14 +101,14 @@ func (f *Follower) take(ctx context.Context, p peer.ID, stream Stream, votes boo
 			return a.err
 		}
 
-		if votes && !f.votes(p) {
+		if votes && !f.votes(from) {
 			return &fault{reason: leftRefused, err: errors.New("the peer is no longer a voter")}
 		}
 
 		peerSize = a.frame.Size
 		go func() {
 			periodic.GrowStack()
-			err := f.guarded(func() error { return f.takeOne(ctx, p, a, first) })
+			err := f.guarded(func() error { return f.takeOne(ctx, from, a, first) })
 			if err != nil {
 				_ = stream.Reset() // no other frame is wanted
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -90,11 +91,43 @@ func TestEarlierCertificatesCountOnlyWithPresentKeys(t *testing.T) {
 		{"a readmitted origin that keeps fewer", certify(four), readmitted(four, "a", size-1), "d", 1, false},
 	} {
 		client := certificate.NewClient(c.latest.Document)
-		client.ForVote(c.voter, c.lastVote)
+		client.ForVote(c.voter, c.lastVote, func(*checkpoint.Checkpoint) []federation.Endorsement { return nil })
 
 		_, err := client.Verify(c.note)
 		if (err == nil) != c.trusted || err != nil && !errors.Is(err, certificate.ErrRetired) {
 			t.Errorf("%s: got %v, want it trusted: %t, or else ErrRetired", c.what, err, c.trusted)
+		}
+	}
+}
+
+// TestVouchersReplaceRetiredSigners: of the signers a, b and c of a certificate, only a still has its key.
+func TestVouchersReplaceRetiredSigners(t *testing.T) {
+	first := fsmtest.New(4, 1)
+	latest := rekeyed(rekeyed(first, "b"), "c")
+	point := statement(first, "a", 7)
+	voucher := func(keys *fsmtest.Federation, region string, of *checkpoint.Checkpoint) federation.Endorsement {
+		signature := fsmtest.Sign(keys.Cosign[region], certificate.VoucherText(of))
+		return federation.Endorsement{Region: region, Signature: signature}
+	}
+
+	for _, c := range []struct {
+		what    string
+		voucher federation.Endorsement
+		trusted bool
+	}{
+		{"another region", voucher(latest, "b", point), true},
+		{"a retired key", voucher(first, "b", point), false},
+		{"the origin again", voucher(latest, "a", point), false},
+		{"another checkpoint", voucher(latest, "b", statement(first, "a", 8)), false},
+		{"an unknown region", federation.Endorsement{Region: "z"}, false},
+	} {
+		client := certificate.NewClient(latest.Document)
+		client.ForVote("d", 1, func(*checkpoint.Checkpoint) []federation.Endorsement {
+			return []federation.Endorsement{c.voucher, c.voucher}
+		})
+
+		if _, err := client.Verify(testregion.Certify(t, first, point)); (err == nil) != c.trusted {
+			t.Errorf("a voucher of %s: got %v, want it trusted: %t", c.what, err, c.trusted)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package certificate
 
 import (
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -77,6 +78,16 @@ func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
 type pendingVote struct {
 	region   string // "" if the client does not vote
 	lastVote int64  // version of the document
+	vouchers AskVouchers
+}
+
+// AskVouchers returns signatures of [VoucherText] from other regions. They need not be valid.
+type AskVouchers func(*checkpoint.Checkpoint) []federation.Endorsement
+
+// VoucherText returns what a region signs with its cosign key to say that it has computed or verified a checkpoint,
+// and knows it to be certified. Unlike a cosignature, a voucher never counts toward a certificate.
+func VoucherText(point *checkpoint.Checkpoint) []byte {
+	return append([]byte("bizra-voucher/v1\n"), point.Body()...)
 }
 
 // ForVote tells the client that it verifies the snapshot from which a region's mirror starts. lastVote is the version
@@ -84,10 +95,10 @@ type pendingVote struct {
 //
 // After the regions or their keys have changed, the next certificate may need this region's vote, which needs the
 // snapshot. So until the region has voted under the present keys, [Client.Verify] also accepts an earlier certificate
-// that lacks only one signature of a quorum. Only present keys count, as always, and a quorum less one still includes
-// an honest region, which has computed that state.
-func (c *Client) ForVote(region string, lastVote int64) {
-	c.voter = pendingVote{region: region, lastVote: lastVote}
+// if more regions stand behind it than may lie. Only present keys count, as always: a region has either signed the
+// certificate with its present key, or vouches for it now. vouchers is called only if the signatures are too few.
+func (c *Client) ForVote(region string, lastVote int64, vouchers AskVouchers) {
+	c.voter = pendingVote{region: region, lastVote: lastVote, vouchers: vouchers}
 }
 
 // isPendingUnder reports whether the region has yet to vote under the keys of a document.
@@ -114,19 +125,42 @@ func (p pendingVote) verify(note []byte, point *checkpoint.Checkpoint, doc *fede
 	}
 
 	signers := presentSigners(note, point, doc)
-	needed := federation.Quorum(len(doc.Regions)) - 1
-	if len(signers) < needed {
-		return refuse("%d of the present keys signed it, and %d are needed", len(signers), needed)
+	if !p.includesHonestRegion(signers, origin.Name, doc) {
+		signers = addVouchers(signers, p.vouchers(point), point, doc)
+	}
+	if !p.includesHonestRegion(signers, origin.Name, doc) {
+		return refuse("only the regions %q have signed it with their present keys, or vouch for it", signers)
 	}
 
-	// Of two regions, the origin is a quorum less one. Only a region that it has just admitted must take its word.
 	cosigners := slices.DeleteFunc(signers, func(name string) bool { return name == origin.Name })
+	return Verified{point: point, note: note, cosigners: cosigners}, nil
+}
+
+// includesHonestRegion reports whether the signers are more than may lie. Fewer than four regions tolerate no liar, but
+// even then the origin's word is not enough, except for the second region that it has just admitted.
+func (p pendingVote) includesHonestRegion(signers []string, origin string, doc *federation.Document) bool {
+	if len(doc.Regions) > 2 {
+		return len(signers) > max(1, federation.FaultsTolerated(len(doc.Regions)))
+	}
+
 	own, _ := doc.Region(p.region)
 	justAdmitted := own.Generation == doc.KeysSince()
-	if len(cosigners) == 0 && !justAdmitted {
-		return refuse("no present key but the origin's signed it")
+	return slices.Contains(signers, p.region) || (justAdmitted && slices.Contains(signers, origin))
+}
+
+// addVouchers adds the regions with a valid voucher to the signers of a checkpoint.
+func addVouchers(
+	signers []string, vouchers []federation.Endorsement, point *checkpoint.Checkpoint, doc *federation.Document,
+) []string {
+	text := VoucherText(point)
+	for _, voucher := range vouchers {
+		region, isListed := doc.Region(voucher.Region)
+		isNew := isListed && !slices.Contains(signers, region.Name)
+		if isNew && ed25519.Verify(region.CosignKey[:], text, voucher.Signature[:]) {
+			signers = append(signers, region.Name)
+		}
 	}
-	return Verified{point: point, note: note, cosigners: cosigners}, nil
+	return signers
 }
 
 // presentSigners returns the regions that signed a certificate with the keys that they have in doc.

@@ -2,10 +2,13 @@ package amend
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -32,9 +35,11 @@ type Raft interface {
 // Driver proposes the steps that a [Federation] picks, and takes over the other regions' locks after each change.
 // All that it must remember is in the region's state, so a new leader continues where the old one stopped.
 type Driver struct {
-	Ledgers   Ledgers
-	CosignKey func() (pci.Signer, error)
-	Log       *slog.Logger
+	Ledgers Ledgers
+	// FetchProof returns a consistency proof between two tree heads of an origin, from the mirror of another voter.
+	FetchProof func(ctx context.Context, origin string, a, b fsm.TreeHead) (proof tlog.TreeProof, found bool)
+	CosignKey  func() (pci.Signer, error)
+	Log        *slog.Logger
 
 	round      int64     // newest round of this region
 	roundSince time.Time // when this node first saw that round
@@ -61,6 +66,9 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if err != nil {
 		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
 		return IdleInterval
+	}
+	votes.ProveKept = func(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+		return d.proveKept(ctx, origin, keeps)
 	}
 	votes.TimedOut = d.timedOut(votes.Choices[votes.Region].Round())
 
@@ -91,6 +99,21 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		return busyInterval
 	}
 	return IdleInterval
+}
+
+// proveKept is [Ledgers.ProveKept] with the help of other voters. An origin that has lost its disks cannot supply the
+// entries that this node's mirror lacks.
+func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+	proof, err := d.Ledgers.ProveKept(origin, keeps)
+	unproven, ok := errors.AsType[*unprovenError](err)
+	if !ok || unproven.lock.Size == 0 {
+		return proof, err
+	}
+
+	if proof, found := d.FetchProof(ctx, origin, unproven.lock, unproven.kept); found {
+		return proof, nil
+	}
+	return nil, err
 }
 
 // timedOut reports whether the region's newest round has taken too long. The timer starts when this node first sees the

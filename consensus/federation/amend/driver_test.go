@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
@@ -70,13 +72,20 @@ func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)
 		}
 
 		c.regions[name] = &leader{Region: r, driver: &amend.Driver{
-			Ledgers:   amend.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
-			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil },
-			Log:       slog.New(slog.DiscardHandler),
+			Ledgers:    amend.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
+			FetchProof: c.fetchProof,
+			CosignKey:  func() (pci.Signer, error) { return c.fed.Cosign[name], nil },
+			Log:        slog.New(slog.DiscardHandler),
 		}}
 	}
 
 	return c
+}
+
+// fetchProof asks a voter that has the whole ledger of an origin.
+func (c *cluster) fetchProof(_ context.Context, origin string, a, b fsm.TreeHead) (tlog.TreeProof, bool) {
+	proof, err := c.regions[origin].View().ProveConsistent(a, b)
+	return proof, err == nil
 }
 
 // settle polls all drivers until none of them proposes anything.

@@ -235,6 +235,7 @@ func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
 		}
 
 		c.regions["b"].offline = true
+		c.noMirror[[2]string{"a", "b"}] = true // it needs the proof of another region
 		c.approve(func(d *federation.Document) {
 			b := &d.Regions[1]
 			b.Generation = d.Version

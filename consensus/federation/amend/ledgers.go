@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // Ledgers is what a node can read: the state of its own region, and its mirrors of the other regions' ledgers.
@@ -115,6 +114,22 @@ func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
 	return lock.Head, nil
 }
 
+// unprovenError says that this node's mirror cannot prove that a lock and the entries that its origin keeps are on one
+// ledger. Another node's may.
+type unprovenError struct {
+	origin     string
+	lock, kept fsm.TreeHead
+	cause      error
+}
+
+func (e *unprovenError) Error() string {
+	return fmt.Sprintf("nothing proves yet that the %d entries that region %s keeps are on one ledger with the %d "+
+		"that this region is locked on (%v). If no other region supplies a proof, the document may rewrite history",
+		e.kept.Size, e.origin, e.lock.Size, e.cause)
+}
+
+func (e *unprovenError) Unwrap() error { return e.cause }
+
 // ProveKept returns the consistency proof between this region's lock on an origin and the entries that the origin keeps
 // in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
 // there is no proof.
@@ -124,11 +139,9 @@ func (l Ledgers) ProveKept(origin string, keeps federation.Kept) (tlog.TreeProof
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
-
-	advice := fmt.Sprintf("if this lasts, see `bizra region lock %s`", origin)
 	if !taken {
-		return nil, fmt.Errorf("region %s is pending, because this region has not taken over the locks on it: %s",
-			origin, advice)
+		return nil, fmt.Errorf("this region has not taken over the locks on region %s: "+
+			"see the runbook \"A region is pending\"", origin)
 	}
 
 	kept := fsm.KeptHead(keeps)
@@ -137,17 +150,10 @@ func (l Ledgers) ProveKept(origin string, keeps federation.Kept) (tlog.TreeProof
 	}
 
 	proof, err := query(l, origin, func(v *fsm.View) (tlog.TreeProof, error) { return v.ProveConsistent(kept, lock) })
-	switch {
-	case err == nil:
+
+	// An empty lock needs no proof, so only a contradiction counts.
+	if err == nil || (lock.Size == 0 && !errors.Is(err, fsm.ErrOtherRoot)) {
 		return proof, nil
-	case errors.Is(err, fsm.ErrOtherRoot):
-		return nil, fmt.Errorf("the %d entries that region %s keeps and this region's lock on %d entries are not both "+
-			"in this node's mirror: %w", kept.Size, origin, lock.Size, err)
-	case errors.Is(err, ledger.ErrOutOfRange):
-		return nil, fmt.Errorf("this node's mirror of region %s is too short to compare the %d entries that it keeps "+
-			"with this region's lock on %d entries: %s", origin, kept.Size, lock.Size, advice)
-	default:
-		return nil, fmt.Errorf("cannot compare the %d entries that region %s keeps with this region's lock on %d "+
-			"entries: %w; %s", kept.Size, origin, lock.Size, err, advice)
 	}
+	return nil, &unprovenError{origin: origin, lock: lock, kept: kept, cause: err}
 }

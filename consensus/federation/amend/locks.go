@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// The handover of locks is this protocol's view change; fsm/attest_handover.go says why it is needed. After a region has
-// adopted a document, it
+// The handover of locks is this protocol's view change; fsm/attest_handover.go says why it is needed. After a region
+// has adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
 //  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own

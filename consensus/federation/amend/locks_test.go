@@ -189,6 +189,7 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 		t.Errorf("the region's own ancient lock moves to %v without a proof", move.To)
 	}
 
+	own.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: "b", To: latest}))
 	kept := federation.Kept{Entries: ancient.Size, Root: ancient.Root}
 	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, fsm.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)

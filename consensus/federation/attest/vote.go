@@ -139,39 +139,39 @@ func (m *Machine) recordEvidence(r *region) {
 
 // voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
 // seal can be certified.
-func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
-	executed, err := v.Ledger().Size()
+func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
+	executed, err := mirror.Ledger().Size()
 	if err != nil {
 		return err
 	}
 
 	// After state sync, the mirror can have a later certificate than this machine has received, and no earlier seal.
-	certified, err := v.CertifiedSize()
+	certified, err := mirror.CertifiedSize()
 	if err != nil {
 		return err
 	}
-	certified = max(certified, r.certified.Size)
-	r.notes = slices.DeleteFunc(r.notes, func(n signed) bool { return n.Size <= certified })
+	certified = max(certified, origin.certified.Size)
+	origin.notes = slices.DeleteFunc(origin.notes, func(n signed) bool { return n.Size <= certified })
 
 	// The region does not sign what it sealed under an earlier document any more.
-	leastSize := max(r.votedSize()+1, certified+1, r.lock.Size)
-	number, err := v.SealUnder(m.cfg.Document.Version, leastSize)
+	leastSize := max(origin.votedSize()+1, certified+1, origin.lock.Size)
+	number, err := mirror.SealUnder(m.cfg.Document.Version, leastSize)
 	if err != nil {
 		return err
 	}
 
 	var seal *fsm.Seal
-	if number < v.Seals() {
-		if seal, err = v.SealAt(number); err != nil {
+	if number < mirror.Seals() {
+		if seal, err = mirror.SealAt(number); err != nil {
 			return err
 		}
 	}
 
-	r.wants = seal != nil
-	if len(r.notes) == 0 {
-		return m.advanceLock(r, v)
+	origin.wants = seal != nil
+	if len(origin.notes) == 0 {
+		return m.advanceLock(origin, mirror)
 	}
-	return m.voteOnNotes(r, v, seal, executed)
+	return m.voteOnNotes(origin, mirror, seal, executed)
 }
 
 // advanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That happens
@@ -315,14 +315,14 @@ func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, 
 
 // refuse publishes why this region does not cosign a checkpoint: once for each, and at a limited rate, since a
 // Byzantine region can sign any number of them.
-func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail string) error {
-	what := refusedCheckpoint{certificate.BodyDigest(c.Body()), c.Size, code}
-	tooSoon := r.refusal != nil && m.now-r.refusedAt < RefuseMillis
-	if !m.leading || r.self || r.refused == what || tooSoon {
+func (m *Machine) refuse(origin *region, point *checkpoint.Checkpoint, code, detail string) error {
+	what := refusedCheckpoint{certificate.BodyDigest(point.Body()), point.Size, code}
+	tooSoon := origin.refusal != nil && m.now-origin.refusedAt < RefuseMillis
+	if !m.leading || origin.self || origin.refused == what || tooSoon {
 		return nil
 	}
 
-	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: c, Code: code, Detail: detail})
+	data, err := m.cfg.Signer.Refuse(Refusal{Checkpoint: point, Code: code, Detail: detail})
 	if errors.Is(err, ErrUnsigned) {
 		m.unsigned = true
 		return nil
@@ -333,17 +333,17 @@ func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail strin
 		return nil
 	}
 
-	r.refused = what
-	r.refusedAt = m.now
-	r.refusal = m.encode(KindRefusal, data)
+	origin.refused = what
+	origin.refusedAt = m.now
+	origin.refusal = m.encode(KindRefusal, data)
 
 	kind := AlarmRefuses
 	if code == certificate.RefusedUnproven {
 		kind = AlarmUnproven
 	}
 
-	m.emit(Alarm{kind, r.name, fmt.Sprintf("size %d: %s: %s", c.Size, code, detail)})
-	m.publish(TopicVotes, r.name, r.refusal)
+	m.emit(Alarm{kind, origin.name, fmt.Sprintf("size %d: %s: %s", point.Size, code, detail)})
+	m.publish(TopicVotes, origin.name, origin.refusal)
 	return nil
 }
 
