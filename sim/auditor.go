@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -21,6 +22,7 @@ import (
 type Auditor struct {
 	world *World
 	began time.Time
+	roots rootTree // is filled only if nodes prune
 
 	survival      *survival
 	states        *states
@@ -64,6 +66,7 @@ func newAuditor(w *World) *Auditor {
 	auditor := &Auditor{
 		world:  w,
 		began:  time.Now(),
+		roots:  rootTree{links: map[ledger.Hash]rootLink{}},
 		alarms: map[attest.AlarmKind]map[string]int{},
 		raised: map[accusation]firstAlarm{},
 		sizes:  map[string]int64{},

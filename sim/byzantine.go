@@ -28,7 +28,8 @@ type ByzantineRegion struct {
 	lies        atomic.Int64                // number of lies sent
 	replacement atomic.Pointer[replacement] // for the entries that it serves
 	times       atomic.Pointer[func(millis int64) int64]
-	silent      atomic.Bool // sends no attestation messages and relays no gossip
+	silent      atomic.Bool               // sends no attestation messages and relays no gossip
+	proxy       atomic.Pointer[twinProxy] // if it runs copies of its voters
 
 	mu      sync.Mutex
 	changed map[uint64]bool // Raft indices of entries with a changed time

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,9 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sim/memnet"
 )
 
 var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChanges begins with")
@@ -97,41 +93,10 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 	}
 }
 
-// newcomer creates the keys of a region that joins with the next document.
-func (w *World) newcomer(name string) federation.Region {
-	version := w.Fed.Document.Version + 1
-	key := func(role string) *pci.PrivateKey {
-		return fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, role, version)))
-	}
-	w.Fed.LogKeys[name], w.Fed.Cosign[name], w.Fed.Operators[name], w.Fed.Nodes[name] = key("log"), key("cosign"), key("operator"), []*pci.PrivateKey{key("node")}
-	node := federation.Key(key("node").Public())
-	delete(w.operators, name)
-	return federation.Region{
-		Name:       name,
-		Generation: version,
-		LogKey:     key("log").Public(),
-		CosignKey:  key("cosign").Public(),
-		Operators:  []federation.Key{key("operator").Public()},
-		Voters: []federation.Voter{
-			{Name: fmt.Sprintf("%s-%d", name, version), NodeKey: node, Addresses: []string{memnet.Address(node[:])}},
-		},
-	}
-}
-
 // newKeys gives a region in the next document new keys, and writes them into its node's home.
 func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
-	var keys [2]*pci.PrivateKey
-	for i, file := range []string{home.FileLogKey, home.FileCosignKey} {
-		keys[i] = fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, d.Version)))
-		path := filepath.Join(w.regions[name][0].dir, home.KeyFile(file, d.Version))
-		if err := keys[i].Save(path); err != nil && !errors.Is(err, fs.ErrExist) {
-			t.Fatal(err)
-		}
-	}
-
-	r, _ := d.Region(name)
-	d.SetKeys(r, keys[0].Public(), keys[1].Public())
+	noError(t, w.renewKeys(d, name, w.regions[name][:1]))
 }
 
 // readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.

@@ -140,6 +140,7 @@ func (w *World) advanceDays(ctx context.Context) error {
 		return nil
 	}
 
+	w.Auditor.recordRoots(w.All())
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			w.Auditor.pruning.pruned(n, up.Prune(ctx))

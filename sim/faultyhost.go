@@ -26,6 +26,15 @@ type faultyHost struct {
 }
 
 func (h *faultyHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
+	if isProxied(proto) && h.node.twin == nil {
+		own := handle
+		handle = func(s network.Stream) {
+			if proxy := h.node.proxy(); proxy == nil || !proxy.divert(h.node, proto, s) {
+				own(s)
+			}
+		}
+	}
+
 	switch proto {
 	case p2p.ProtocolEntries:
 		h.Host.SetStreamHandler(proto, func(s network.Stream) { handle(&entriesStream{s, h.node}) })
@@ -42,6 +51,14 @@ func (h *faultyHost) SetStreamHandler(proto protocol.ID, handle network.StreamHa
 	}
 }
 
+// proxy returns the proxy of a voter whose region runs copies of it, or nil.
+func (n *Node) proxy() *twinProxy {
+	if l := n.byzantine.Load(); l != nil && n.Votes {
+		return l.proxy.Load()
+	}
+	return nil
+}
+
 // silent reports whether the region suppresses its attestation messages, and counts one.
 func (h *faultyHost) silent() bool {
 	l := h.node.byzantine.Load()
@@ -56,6 +73,14 @@ func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protoco
 	if slices.Contains(protos, p2p.ProtocolAttest) && h.silent() {
 		return nil, errSilent
 	}
+
+	if proxy := h.node.proxy(); proxy != nil {
+		to := proxy.honestPeer(p)
+		if to != nil && (protos[0] == p2p.ProtocolEntries || protos[0] == p2p.ProtocolAttest) {
+			return proxy.dial(ctx, h.node, to, protos[0])
+		}
+	}
+
 	s, err := h.Host.NewStream(ctx, p, protos...)
 	if err != nil || !slices.Contains(protos, p2p.ProtocolGossip) {
 		return s, err
@@ -98,7 +123,8 @@ type gossipStream struct {
 }
 
 func (s *gossipStream) Write(b []byte) (int, error) {
-	if l := s.node.byzantine.Load(); l != nil && l.silent.Load() {
+	// Gossip reaches everybody, so a region that shows different copies to different peers uses none.
+	if l := s.node.byzantine.Load(); l != nil && (l.silent.Load() || l.proxy.Load() != nil) {
 		return s.filter(b, &l.lies, func(*pb.Message) bool { return true })
 	}
 	if a := s.node.attacker.Load(); a != nil && a.drops != nil {

@@ -70,6 +70,30 @@ func (c *contradiction) learned(reporter *Node, cert attest.NewCertificate) {
 	}
 }
 
+// audit compares the certificates of each region with each other, where nodes prune the hashes that would show a fork.
+func (c *contradiction) audit() error {
+	if !c.auditor.world.cfg.prunes {
+		return nil
+	}
+	c.auditor.recordRoots(c.auditor.world.All())
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for region, bySize := range c.certified {
+		// A root that the tree lacks is skipped here. The auditor's replica must reproduce it.
+		var shorter prefix
+		for _, size := range slices.Sorted(maps.Keys(bySize)) {
+			longer := prefix{size, bySize[size].root}
+			if shorter.size > 0 && c.auditor.roots.relate(shorter, longer) == relationForked {
+				c.violated("two certificates of %s contradict each other: %v, and %v", region, shorter, longer)
+			}
+			shorter = longer
+		}
+	}
+	return nil
+}
+
 // prefixes compares all certificates of a region up to a size with a certified ledger of that size or more.
 func (c *contradiction) prefixes(region string, size int64, root func(size int64) (ledger.Hash, error)) error {
 	c.mu.Lock()
@@ -82,7 +106,7 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 
 		is, err := root(at)
 		if errors.Is(err, ledger.ErrPruned) {
-			continue // it is compared with the auditor's replica
+			continue // audit compares it in the tree of roots
 		}
 		if err != nil {
 			return fmt.Errorf("root of %d entries of %s: %w", at, region, err)

@@ -47,6 +47,7 @@ type Node struct {
 	key   *pci.PrivateKey
 	dir   string
 	disk  *disk
+	twin  *twin // that the node belongs to, if it is a copy of a voter
 
 	identity sync.Mutex // guards ID and key for other goroutines than the world's
 	replaced bool       // by a machine that is no bootstrap voter
@@ -196,7 +197,12 @@ func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
 }
 
 func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {
-	h, err := g.node.world.net.NewHost(p2p.HostKey(cfg.Key))
+	net := g.node.world.net
+	if g.node.twin != nil {
+		net = g.node.twin.net
+	}
+
+	h, err := net.NewHost(p2p.HostKey(cfg.Key))
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -80,6 +81,7 @@ arguments. Ctrl-C stops the run and prints what there is. Press it again to exit
   bizra-sim --scenario leader-churn            # list them with: bizra-sim scenarios
   bizra-sim --scenario tree --nodes 1000       # federations in three levels
   bizra-sim --swarm --seed 7                   # a small random federation with random faults
+  bizra-sim --scenario twins --for 10m         # generated attacks by lying regions
   bizra-sim scale --nodes 8e9                  # the tree for that many devices, and its costs
   bizra-sim benchmarks                         # compares full-size runs with their limits`,
 		Args: noArguments,
@@ -116,6 +118,10 @@ func noArguments(cmd *cobra.Command, args []string) error {
 
 // simulate runs the simulation that the flags describe, and shows the report.
 func (s *settings) simulate(cmd *cobra.Command) error {
+	if s.scenario == sim.ScenarioTwins {
+		return s.twins(cmd)
+	}
+
 	if err := s.check(); err != nil {
 		return err
 	}

@@ -116,6 +116,7 @@ func newScenariosCommand() *cobra.Command {
 				}
 				d.Scenarios = append(d.Scenarios, about{name, scenario.About})
 			}
+			d.Scenarios = append(d.Scenarios, about{sim.ScenarioTwins, twinsAbout})
 
 			kinds := sim.FaultKinds()
 			for _, kind := range slices.Sorted(maps.Keys(kinds)) {

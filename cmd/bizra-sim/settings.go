@@ -34,6 +34,9 @@ type settings struct {
 	csv, html              string
 	stall                  time.Duration
 	profile, trace         string
+	schedule               string
+	searchFor              time.Duration
+	shrink                 bool
 }
 
 func (s *settings) flags(cmd *cobra.Command) {
@@ -49,6 +52,9 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement, workload and faults")
 	f.IntVar(&s.runs, "runs", 1, "number of runs with consecutive seeds, to show how much the figures vary")
 	f.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or a YAML file")
+	f.StringVar(&s.schedule, "schedule", "", "with --scenario twins, run these `words` instead of a random schedule")
+	f.DurationVar(&s.searchFor, "for", 0, "with --scenario twins, run consecutive seeds for this long")
+	f.BoolVar(&s.shrink, "shrink", true, "with --scenario twins, shrink the first failing schedule of each kind")
 	f.StringVar(&s.share, "share", "", "run only share `I/N` of a tree's leaves; I is 0 to N-1")
 	f.StringVar(&s.out, "out", "", "write the certificates of the share to this `directory`")
 	f.StringVar(&s.replay, "replay", "", "replay the shares in this `directory` into the parents of a tree")
@@ -91,6 +97,8 @@ func (s *settings) check() error {
 	isOneScenarioRun := s.given("scenario") && s.runs == 1
 
 	switch {
+	case s.given("schedule") || s.given("for") || s.given("shrink"):
+		return usagef("--schedule, --for and --shrink need --scenario twins")
 	case s.nodes < 1:
 		return usagef("--nodes %d: it must be positive", s.nodes)
 	case math.IsNaN(s.memory) || s.memory < 0 || s.memory > memoryMax:

@@ -90,7 +90,7 @@ func (c *conn) notify(call func(network.Notifiee)) {
 // open opens a stream for the first protocol that the other end serves. The handler there starts one latency later.
 func (c *conn) open(protos []protocol.ID) (network.Stream, error) {
 	for _, p := range protos {
-		handle := c.far.host.handlerOf(p)
+		handle := c.far.host.Handler(p)
 		if handle == nil {
 			continue
 		}

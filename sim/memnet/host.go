@@ -170,7 +170,8 @@ func (h *Host) emitProtocols(e event.EvtPeerProtocolsUpdated) {
 	}
 }
 
-func (h *Host) handlerOf(p protocol.ID) network.StreamHandler {
+// Handler returns the handler of a protocol, or nil.
+func (h *Host) Handler(p protocol.ID) network.StreamHandler {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
 	return h.handlers[p]

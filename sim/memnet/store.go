@@ -42,6 +42,6 @@ func (s *store) Addrs(p peer.ID) []ma.Multiaddr {
 func (s *store) SupportsProtocols(p peer.ID, wanted ...protocol.ID) ([]protocol.ID, error) {
 	h := s.net.Host(p)
 	return slices.DeleteFunc(slices.Clone(wanted), func(w protocol.ID) bool {
-		return h == nil || h.handlerOf(w) == nil
+		return h == nil || h.Handler(w) == nil
 	}), nil
 }

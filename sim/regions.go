@@ -1,0 +1,115 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/memnet"
+)
+
+// newcomer creates the keys of a region that joins with the next document.
+func (w *World) newcomer(name string) federation.Region {
+	version := w.Fed.Document.Version + 1
+	key := func(role string) *pci.PrivateKey {
+		return fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, role, version)))
+	}
+
+	w.Fed.LogKeys[name] = key("log")
+	w.Fed.Cosign[name] = key("cosign")
+	w.Fed.Operators[name] = key("operator")
+	w.Fed.Nodes[name] = nil
+	delete(w.operators, name)
+
+	region := federation.Region{
+		Name:       name,
+		Generation: version,
+		LogKey:     key("log").Public(),
+		CosignKey:  key("cosign").Public(),
+		Operators:  []federation.Key{key("operator").Public()},
+	}
+	for i := range w.cfg.Voters {
+		nodeKey := key(fmt.Sprint("node", i))
+		public := federation.Key(nodeKey.Public())
+		w.Fed.Nodes[name] = append(w.Fed.Nodes[name], nodeKey)
+		region.Voters = append(region.Voters, federation.Voter{
+			Name:      fmt.Sprintf("%s-%d-%d", name, version, i+1),
+			NodeKey:   public,
+			Addresses: []string{memnet.Address(public[:])},
+		})
+	}
+	return region
+}
+
+// startRegion starts the nodes of a [World.newcomer] that the active document lists.
+func (w *World) startRegion(ctx context.Context, name string) error {
+	w.names = append(w.names, name)
+	slices.Sort(w.names)
+
+	for i, key := range w.Fed.Nodes[name] {
+		if err := w.add(name, i, true, key); err != nil {
+			return err
+		}
+	}
+	if err := start(w.Voters(name)); err != nil {
+		return err
+	}
+
+	for i := range w.cfg.Members {
+		key := fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-member-%d", name, i)))
+		if err := w.add(name, w.cfg.Voters+i, false, key); err != nil {
+			return err
+		}
+	}
+	for members := range slices.Chunk(w.regions[name][w.cfg.Voters:], grant.BatchMax) {
+		if err := w.grantBatch(ctx, name, members); err != nil {
+			return err
+		}
+	}
+	return start(w.regions[name])
+}
+
+// renewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
+func (w *World) renewKeys(next *federation.Document, name string, voters []*Node) error {
+	var public []federation.Key
+	for _, file := range []string{home.FileLogKey, home.FileCosignKey} {
+		key := fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, next.Version)))
+		public = append(public, key.Public())
+
+		for _, n := range voters {
+			err := key.Save(filepath.Join(n.dir, home.KeyFile(file, next.Version)))
+			if err != nil && !errors.Is(err, fs.ErrExist) {
+				return err
+			}
+		}
+	}
+
+	region, _ := next.Region(name)
+	next.SetKeys(region, public[0], public[1])
+	return nil
+}
+
+// approve submits the proof with which the operator of a running voter's region approves the next document.
+func (w *World) approve(ctx context.Context, n *Node, active, next *federation.Document) error {
+	name := action.FederationApprove
+	if len(active.Regions) == 1 {
+		name = action.FederationAdopt
+	}
+	data := map[string]any{"region": n.Region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
+
+	var proof *pci.Envelope
+	w.byOperator(n.Region, func(operator *fsmtest.Sender) {
+		operator.Follow(active)
+		proof = operator.Sign(name, data, "")
+	})
+	return refusal(n.Running().Adopt(ctx, proof.Canonical(), next.Canonical()))
+}

@@ -1,0 +1,333 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/pci"
+)
+
+// ScenarioTwins is the name of the scenario that runs schedules with [RunTwins]. It has no file.
+const ScenarioTwins = "twins"
+
+const (
+	// twinPatience is how long honest regions may take for a certificate or a document while the liars are there.
+	twinPatience = 3 * time.Minute
+	twinPoll     = 250 * time.Millisecond
+	// twinSubmitTimeout ends a request to a region that cannot commit.
+	twinSubmitTimeout = 10 * time.Second
+)
+
+// TwinsResult is the outcome of one schedule.
+type TwinsResult struct {
+	Schedule string `json:"schedule"`
+	// Violations has the first violation of each invariant.
+	Violations []TwinsViolation `json:"violations"`
+	// Reached lists what the run has brought about, such as "a copy pruned". It shows that a run that found nothing
+	// did something.
+	Reached        []string `json:"reached"`
+	Steps          []string `json:"steps"` // each word, with the ledgers after it
+	VirtualSeconds float64  `json:"virtual_seconds"`
+}
+
+// TwinsViolation is a broken invariant.
+type TwinsViolation struct {
+	Invariant string `json:"invariant"`
+	What      string `json:"what"`
+}
+
+// RunTwins runs a schedule in virtual time. A federation grows, and then some regions lie as in "Twins: BFT Systems
+// Made Robust" (Bano et al.): they run several unchanged copies of their voters, and show different ones to different
+// peers. The copies use every feature by themselves, so a new feature needs no hand-written lie.
+//
+// An error means that the run itself failed. The logger is for the nodes, and may be nil.
+func RunTwins(schedule Schedule, logger *slog.Logger) (*TwinsResult, error) {
+	setup, steps, err := schedule.parse()
+	if err != nil {
+		return nil, err
+	}
+
+	dir, err := os.MkdirTemp("", "bizra-twins")
+	if err != nil {
+		return nil, err
+	}
+
+	result := &TwinsResult{Schedule: schedule.String(), Violations: []TwinsViolation{}}
+	err = Run(func() error {
+		run := &twinsRun{setup: setup, result: result, reached: map[string]bool{}, isCut: map[string]bool{}}
+		run.checks = newTwinChecks(run)
+		run.ctx, run.cancel = context.WithCancel(context.Background())
+		err := run.play(dir, logger, steps)
+		return errors.Join(err, run.close())
+	})
+	return result, errors.Join(err, os.RemoveAll(dir))
+}
+
+// twinsRun runs a schedule. Only the world's goroutine uses it, except where a field says otherwise.
+type twinsRun struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	setup  twinSetup
+	world  *World
+	parent *World // may be nil
+	checks *twinChecks
+	result *TwinsResult
+
+	proxy    *twinProxy // nil until the liars begin to lie
+	copies   []*twin    // the first is the original
+	backups  []*twin
+	kept     federation.Kept // the first liar's ledger in the latest backup
+	agent    *fsmtest.Sender // of the liars
+	invented []*pci.PrivateKey
+	running  sync.WaitGroup // goroutines of the invented voters
+
+	isCut  map[string]bool // by honest region
+	filled bool            // an honest ledger has enough entries to be pruned
+
+	mu      sync.Mutex // guards reached
+	reached map[string]bool
+}
+
+// errScheduleEnds means that the remaining steps cannot run. The final checks still do.
+var errScheduleEnds = errors.New("sim: the schedule cannot go on")
+
+func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error {
+	if err := r.bootstrap(dir, logger); err != nil {
+		return fmt.Errorf("start the federation: %w", err)
+	}
+	defer r.report()
+
+	r.proxy = newTwinProxy(r.world, r.copies[0])
+	for _, liar := range r.setup.liars {
+		r.world.MakeByzantine(liar).proxy.Store(r.proxy)
+	}
+	r.greet(r.copies[0]) // streams that are open already would bypass the proxy
+	r.checks.safety()
+
+	for _, step := range steps {
+		err := step.run(r, step)
+		r.checks.safety()
+		r.logStep(step.word)
+
+		if errors.Is(err, errScheduleEnds) {
+			break
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", step.word, err)
+		}
+	}
+
+	if err := r.heal(twinStep{}); err != nil {
+		return err
+	}
+	r.checks.liveness()
+	r.checks.safety()
+	r.logStep("the end")
+
+	// A violation is in the result, and is no failure of the run.
+	if err := r.world.Auditor.Audit(); err != nil && r.world.Auditor.Broken() == nil {
+		return err
+	}
+	return nil
+}
+
+// bootstrap starts the founders, and adds the other regions one by one. All are honest so far, but the future liars
+// keep a backup of each version.
+func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
+	if r.setup.hasParent {
+		r.parent, err = New(r.ctx, Config{
+			Regions: 1, Voters: 1, Seed: 1, Dir: filepath.Join(dir, "parent"), Logger: logger,
+			Change:    func(d *federation.Document) { d.Name = "parent" },
+			configure: func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory },
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	r.world, err = New(r.ctx, Config{
+		Regions: r.setup.founders, Voters: r.setup.voters, Members: r.setup.members, Dir: dir, Logger: logger,
+		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
+		configure:  r.configure,
+		prunes:     true,
+		ownLedgers: true,
+	})
+	if err != nil {
+		return err
+	}
+
+	r.world.Auditor.bounds.measure = nil // it would count the copies as growth
+	r.agent = r.world.newAgent("agent-of-the-liars")
+	original := &twin{net: r.world.net}
+	r.copies = []*twin{original}
+
+	for {
+		r.sleep(3 * time.Second)
+
+		original.voters = slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.Votes || !r.lies(n.Region) })
+		if len(original.voters) > 0 {
+			if err := r.backUp(original); err != nil {
+				return err
+			}
+		}
+		if len(r.world.names) == r.setup.regions {
+			return r.registerWithParent()
+		}
+
+		if err := r.join(twinStep{}); err != nil {
+			return errors.Join(err, r.world.Auditor.Broken())
+		}
+	}
+}
+
+// configure adapts a node that starts.
+func (r *twinsRun) configure(n *Node, cfg *node.Config) {
+	r.checks.watch(n, cfg)
+
+	if r.lies(n.Region) {
+		cfg.Keep = retention.Keep(r.setup.historyDays)
+		cfg.Hooks.Alarm = nil
+		return
+	}
+
+	cfg.Keep = retention.Keep(r.setup.keepDays)
+	if r.setup.keepDays == 0 {
+		cfg.Keep = retention.All
+		cfg.Archive = ""
+	}
+
+	if r.parent != nil && n.Votes {
+		handler := r.parent.Voters("a")[0].Running().Handler()
+		cfg.Parent.URLs = []string{"https://parent"}
+		cfg.Parent.Transport = api.InMemory(func(string) http.Handler { return handler })
+	}
+}
+
+func (r *twinsRun) registerWithParent() error {
+	if r.parent == nil {
+		return nil
+	}
+
+	document := r.world.Fed.Document
+	data, err := fsm.RegisterChildData("a", document.Name, document)
+	if err != nil {
+		return err
+	}
+
+	var proof *pci.Envelope
+	r.parent.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(action.ChildRegister, data, "") })
+	return refusal(r.parent.Voters("a")[0].submit(r.ctx, proof.Canonical()))
+}
+
+func (r *twinsRun) close() (err error) {
+	r.cancel()
+	r.running.Wait()
+
+	// A copy may have failed, which is the liars' own problem.
+	for _, t := range r.copies {
+		_ = t.stop()
+	}
+	for _, w := range []*World{r.world, r.parent} {
+		if w != nil {
+			err = errors.Join(err, w.Close())
+		}
+	}
+
+	// Time stops when the bubble's first goroutine returns, and some others end only after a timeout.
+	return errors.Join(err, periodic.Sleep(context.Background(), time.Minute))
+}
+
+// lies reports whether a region is one of the liars, even before it begins to lie. Any goroutine may call it.
+func (r *twinsRun) lies(region string) bool { return slices.Contains(r.setup.liars, region) }
+
+// honest returns the honest regions of the active document.
+func (r *twinsRun) honest() []string { return slices.DeleteFunc(slices.Clone(r.world.names), r.lies) }
+
+// sleep needs no error: only close ends the context.
+func (r *twinsRun) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
+
+// within polls until holds returns true, and reports whether it has. Unlike [World.Within], it goes on after a
+// violation, so that one does not hide the next.
+func (r *twinsRun) within(limit time.Duration, holds func() bool) bool {
+	for began := time.Now(); !holds(); r.sleep(twinPoll) {
+		if time.Since(began) > limit {
+			return false
+		}
+	}
+	return true
+}
+
+// reach adds to [TwinsResult.Reached]. Any goroutine may call it.
+func (r *twinsRun) reach(what string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reached[what] = true
+}
+
+// logStep describes the first liar's ledger in each copy and in each honest region's mirror.
+func (r *twinsRun) logStep(word string) {
+	liar := r.setup.liars[0]
+	line := fmt.Sprintf("%5.0fs %-18s", r.world.Auditor.age().Seconds(), word)
+	describe := func(holder any, v *fsm.View) {
+		first, _ := v.Ledger().First()
+		size, _ := v.Ledger().Size()
+		root, _ := v.Ledger().Root(size)
+		line += fmt.Sprintf(" %v=%d..%d/%x", holder, first, size, root[:2])
+	}
+
+	for number, t := range r.copies {
+		if voters := t.in(liar); len(voters) > 0 {
+			_ = voters[0].read(func(v *fsm.View) error {
+				describe(number, v)
+				return nil
+			})
+		}
+	}
+	for _, region := range r.honest() {
+		r.world.Voters(region)[0].readMirror(liar, func(v *fsm.View) { describe(region, v) })
+	}
+	r.result.Steps = append(r.result.Steps, line)
+}
+
+// report completes the result.
+func (r *twinsRun) report() {
+	auditor := r.world.Auditor
+	r.result.VirtualSeconds = auditor.age().Seconds()
+
+	reported := map[string]bool{}
+	for _, v := range auditor.Violations() {
+		if !reported[v.Invariant] {
+			reported[v.Invariant] = true
+			r.result.Violations = append(r.result.Violations, TwinsViolation{v.Invariant, v.Err.Error()})
+		}
+	}
+
+	auditor.mu.Lock()
+	for alarm := range auditor.raised {
+		if r.lies(alarm.about) {
+			r.reach("alarm: " + string(alarm.kind))
+		}
+	}
+	auditor.mu.Unlock()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.result.Reached = slices.Sorted(maps.Keys(r.reached))
+}

@@ -1,0 +1,395 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node"
+)
+
+// Names of the invariants that [RunTwins] checks in addition to those of the [Auditor].
+const (
+	InvariantCosignatures = "an honest region cosigns one ledger"
+	InvariantKeeps        = "a new generation has the entries that it keeps"
+	InvariantSnapshots    = "a mirror starts on the certified ledger"
+	InvariantRetention    = "certified entries are kept for the node's own retention"
+	InvariantLiveness     = "honest regions make progress while others lie"
+)
+
+// twinChecks checks what liars must not achieve. It reads no locks or other internals: only signatures on the network,
+// ledgers, and the tree of roots.
+type twinChecks struct {
+	run      *twinsRun
+	holdings map[mirrorKey][]holding // oldest first
+	reported map[string]bool         // by invariant
+
+	mu       sync.Mutex // guards the fields below, which the nodes' goroutines write
+	signed   map[signing]map[prefix]bool
+	received map[mirrorKey]map[prefix]bool // the certificates that each honest node has
+}
+
+// signing identifies the signatures on one generation of a liar's ledger.
+type signing struct {
+	origin string // the origin line
+	signer string // an honest region, or byQuorum
+}
+
+// byQuorum is the signer of certificates.
+const byQuorum = "a quorum"
+
+// mirrorKey identifies one node's copies of a region's ledger, in any generation.
+type mirrorKey struct {
+	holder *Node
+	region string
+}
+
+// holding is a range of certified entries that a mirror has had.
+type holding struct {
+	first int64
+	end   prefix
+	day   int64 // on which the first of them was written
+}
+
+func newTwinChecks(run *twinsRun) *twinChecks {
+	return &twinChecks{
+		run:      run,
+		holdings: map[mirrorKey][]holding{},
+		reported: map[string]bool{},
+		signed:   map[signing]map[prefix]bool{},
+		received: map[mirrorKey]map[prefix]bool{},
+	}
+}
+
+// violated reports the first violation of an invariant. Each later check would find it again.
+func (c *twinChecks) violated(invariant, format string, args ...any) {
+	if !c.reported[invariant] {
+		c.reported[invariant] = true
+		c.run.world.Auditor.violated(invariant, fmt.Errorf(format, args...))
+	}
+}
+
+// watch makes a node report the certificates and cosignatures that it sees.
+func (c *twinChecks) watch(n *Node, cfg *node.Config) {
+	audit := cfg.Hooks.Certificate
+	cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
+		point, err := fsm.UnverifiedCheckpoint(cert.Note)
+		if err == nil && !c.run.lies(n.Region) {
+			c.mu.Lock()
+			addPrefix(c.received, mirrorKey{n, cert.Origin}, point)
+			c.mu.Unlock()
+		}
+
+		// The auditor executes one ledger of each region, so it cannot follow a liar.
+		if err != nil || !c.run.lies(cert.Origin) {
+			audit(cert)
+			return
+		}
+		c.sawCertificate(n, cert.Note, point)
+	}
+
+	open := cfg.Memo.OpenStatement
+	cfg.Memo.OpenStatement = func(data []byte, doc *federation.Document) (*attest.Statement, error) {
+		s, err := open(data, doc)
+		if err == nil && s.Kind == attest.KindCosignature && c.run.lies(s.Origin) && !c.run.lies(s.Region) {
+			c.mu.Lock()
+			addPrefix(c.signed, signing{s.Checkpoint.Origin, s.Region}, s.Checkpoint)
+			c.mu.Unlock()
+		}
+		return s, err
+	}
+}
+
+func (c *twinChecks) sawCertificate(n *Node, note []byte, point *checkpoint.Checkpoint) {
+	doc := n.world.documentOf(note)
+
+	// Under an early version, the liars alone may be a quorum. Nothing is guaranteed about such certificates.
+	liars := slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return !c.run.lies(name) })
+	if len(liars) >= federation.Quorum(len(doc.Regions)) {
+		return
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	key := signing{point.Origin, byQuorum}
+	if c.signed[key][prefixOf(point)] {
+		return
+	}
+	if _, _, err := certificate.Verify(note, doc); err == nil {
+		addPrefix(c.signed, key, point)
+	} else if !c.run.lies(n.Region) {
+		n.world.Auditor.contradiction.violated("%s accepted an invalid certificate: %w", n.Name(), err)
+	}
+}
+
+func addPrefix[K comparable](sets map[K]map[prefix]bool, key K, point *checkpoint.Checkpoint) {
+	if sets[key] == nil {
+		sets[key] = map[prefix]bool{}
+	}
+	sets[key][prefixOf(point)] = true
+}
+
+// safety checks everything that has happened so far.
+func (c *twinChecks) safety() {
+	// The signatures are taken first, so that the tree has the roots of all of them.
+	signed := map[signing][]prefix{}
+	c.mu.Lock()
+	for key, set := range c.signed {
+		signed[key] = sortedPrefixes(set)
+	}
+	c.mu.Unlock()
+
+	w := c.run.world
+	w.Auditor.recordRoots(w.All())
+	for _, t := range c.run.copies[1:] {
+		w.Auditor.recordRoots(t.voters)
+	}
+
+	for key, list := range signed {
+		c.checkOneLedger(key, list)
+	}
+	c.checkKeeps(signed)
+
+	for _, n := range c.run.honestNodes() {
+		if !n.Votes || n.Running() == nil {
+			continue
+		}
+		for region := range w.regions {
+			if region != n.Region {
+				c.checkMirrorStart(n, region, signed)
+				c.checkRetention(mirrorKey{n, region})
+			}
+		}
+	}
+}
+
+// requireOneLedger reports a violation unless two prefixes are known to belong to one ledger.
+func (c *twinChecks) requireOneLedger(invariant string, a, b prefix, what string) {
+	switch c.run.world.Auditor.roots.relate(a, b) {
+	case relationOneLedger:
+	case relationForked:
+		c.violated(invariant, "%s: %v and %v are different ledgers", what, a, b)
+	case relationUnknown:
+		c.violated(invariant, "%s: no ledger was seen that compares %v with %v", what, a, b)
+	}
+}
+
+// checkOneLedger checks that each checkpoint of a signer extends the next shorter one. Checking cosignatures finds a
+// region that breaks its lock long before a quorum does.
+func (c *twinChecks) checkOneLedger(key signing, sorted []prefix) {
+	invariant := InvariantCosignatures
+	if key.signer == byQuorum {
+		invariant = InvariantContradiction
+	}
+
+	what := key.signer + " signed two checkpoints of " + key.origin
+	for i := 1; i < len(sorted); i++ {
+		c.requireOneLedger(invariant, sorted[i-1], sorted[i], what)
+	}
+}
+
+// checkKeeps checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
+// everything that is signed after it.
+func (c *twinChecks) checkKeeps(signed map[signing][]prefix) {
+	w := c.run.world
+	liar := c.run.setup.liars[0]
+
+	for version := int64(2); version <= w.Fed.Document.Version; version++ {
+		region, listed := w.documents[version].Region(liar)
+		if !listed || region.Generation != version || region.Keeps.Entries == 0 {
+			continue
+		}
+
+		kept := prefix{region.Keeps.Entries, region.Keeps.Root}
+		before := signing{w.documents[version-1].Origin(liar), byQuorum}
+		after := w.documents[version].Origin(liar)
+		for key, list := range signed {
+			if key != before && key.origin != after {
+				continue
+			}
+
+			what := fmt.Sprintf("%s signed %s against what version %d keeps", key.signer, key.origin, version)
+			for _, point := range list {
+				c.requireOneLedger(InvariantKeeps, point, kept, what)
+			}
+		}
+	}
+}
+
+// checkMirrorStart checks the entries before a mirror's first one. The mirror cannot execute them, so they must be
+// certified: otherwise it has imported a forged snapshot.
+func (c *twinChecks) checkMirrorStart(n *Node, region string, signed map[signing][]prefix) {
+	var start prefix
+	var origin string
+	n.readMirror(region, func(v *fsm.View) {
+		doc, err := v.Document()
+		if err != nil {
+			return
+		}
+
+		// Only a mirror in the node's own generation can be compared with the signatures of that generation.
+		if own := n.Running().Document(); own.SameLedger(doc, region) {
+			origin = own.Origin(region)
+			start.size, _ = v.Ledger().First()
+			start.root, _ = v.Ledger().Root(start.size)
+		}
+	})
+	if start.size == 0 {
+		return
+	}
+
+	c.run.reach("a mirror began after entry 0")
+	if certified := signed[signing{origin, byQuorum}]; len(certified) > 0 {
+		what := fmt.Sprintf("the mirror of %s at %s does not start on the certified ledger", origin, n.Name())
+		c.requireOneLedger(InvariantSnapshots, start, certified[len(certified)-1], what)
+	}
+}
+
+// checkRetention checks that a voter still has the certified entries that its mirror had, unless they are older than
+// it keeps entries. They may be anywhere on its disk.
+func (c *twinChecks) checkRetention(key mirrorKey) {
+	w := c.run.world
+	keepDays := int64(c.run.setup.keepDays)
+	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
+		return keepDays > 0 && w.days.Load()-h.day >= keepDays
+	})
+
+	key.holder.readMirror(key.region, func(v *fsm.View) {
+		missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(v.Ledger()) })
+		c.addHolding(key, v.Ledger())
+	})
+	if len(missing) == 0 {
+		return
+	}
+
+	disk := key.holder.disk
+	disk.mu.Lock()
+	stores := slices.Collect(maps.Values(disk.states))
+	disk.mu.Unlock()
+
+	for _, st := range stores {
+		if st != nil {
+			missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(ledger.View{Reader: st}) })
+		}
+	}
+	if len(missing) > 0 {
+		lost := missing[0]
+		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
+			key.holder.Name(), lost.first, lost.end.size-1, key.region, w.days.Load()-lost.day)
+	}
+}
+
+func (h holding) isIn(v ledger.View) bool {
+	first, err := v.First()
+	return err == nil && first <= h.first && h.end.isIn(v)
+}
+
+func (p prefix) isIn(v ledger.View) bool {
+	root, err := v.Root(p.size)
+	return err == nil && root == p.root
+}
+
+// addHolding records the entries of a mirror that the node has learned to be certified since the last call.
+func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
+	first, err := mirror.First()
+	if err != nil {
+		return
+	}
+	if earlier := c.holdings[key]; len(earlier) > 0 && earlier[len(earlier)-1].end.isIn(mirror) {
+		first = max(first, earlier[len(earlier)-1].end.size)
+	}
+
+	c.mu.Lock()
+	certified := sortedPrefixes(c.received[key])
+	c.mu.Unlock()
+
+	for _, end := range slices.Backward(certified) {
+		if end.size <= first {
+			return
+		}
+		if !end.isIn(mirror) {
+			continue
+		}
+
+		if oldest, err := mirror.Root(first + 1); err == nil {
+			day := c.run.world.Auditor.roots.dayOf(oldest)
+			c.holdings[key] = append(c.holdings[key], holding{first, end, day})
+		}
+		return
+	}
+}
+
+// crashes forgets what a node has had. A crash loses the entries and certificates that were not synced.
+func (c *twinChecks) crashes(n *Node) {
+	maps.DeleteFunc(c.holdings, func(key mirrorKey, _ []holding) bool { return key.holder == n })
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.received, func(key mirrorKey, _ map[prefix]bool) bool { return key.holder == n })
+}
+
+// liveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
+// go on with whatever they did last. Their own ledgers may never be certified again.
+func (c *twinChecks) liveness() {
+	run := c.run
+	written := map[string]int64{}
+	var waitsFor string
+
+	succeeded := run.within(twinPatience, func() bool {
+		waitsFor = ""
+		for _, region := range run.honest() {
+			if _, done := written[region]; !done {
+				index, err := run.submit(region)
+				if err != nil {
+					waitsFor = fmt.Sprintf("%s commits nothing: %v", region, err)
+					continue
+				}
+				written[region] = index
+			}
+
+			if lack := c.lacks(region, written[region]); lack != "" {
+				waitsFor = lack
+			}
+		}
+		return waitsFor == ""
+	})
+	if !succeeded {
+		c.violated(InvariantLiveness, "after %v, %s", twinPatience, waitsFor)
+	}
+}
+
+// lacks says what has not happened yet to an entry of an honest region, or returns "".
+func (c *twinChecks) lacks(region string, index int64) string {
+	w := c.run.world
+	if w.Auditor.Certified(region) <= index {
+		return fmt.Sprintf("entry %d of %s has no certificate", index, region)
+	}
+
+	for _, n := range w.Nodes(region) {
+		if n.Running().RaftStatus().Entries <= index {
+			return fmt.Sprintf("%s lacks entry %d of its region", n.Name(), index)
+		}
+	}
+
+	if c.run.parent == nil {
+		return ""
+	}
+	leader := w.Leader(region)
+	if leader == nil {
+		return region + " has no leader"
+	}
+
+	status, _ := leader.Running().Status() // it has the parent's part even after an error
+	if anchor := status.Parent.Anchor; anchor == nil || anchor.Size <= index {
+		return fmt.Sprintf("entry %d of %s is not anchored in the parent: %s", index, region, status.Parent.Error)
+	}
+	return ""
+}

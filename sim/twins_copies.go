@@ -1,0 +1,276 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing/synctest"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/memnet"
+)
+
+// twin is one copy of the voters of all lying regions. It runs the unchanged program with their keys, in a network of
+// its own. The original is a twin too, whose network is the world's. A backup is a twin that is never started.
+type twin struct {
+	net       *memnet.Network
+	voters    []*Node
+	daysAhead int // how far its clocks have ever been ahead
+}
+
+// in returns the twin's voters of one region.
+func (t *twin) in(region string) []*Node {
+	return slices.DeleteFunc(slices.Clone(t.voters), func(n *Node) bool { return n.Region != region })
+}
+
+// leaders returns the twin's leader of each region that has one.
+func (t *twin) leaders() []*Node {
+	return slices.DeleteFunc(slices.Clone(t.voters), func(n *Node) bool {
+		up := n.Running()
+		return up == nil || up.RaftStatus().Role != "Leader"
+	})
+}
+
+// clone copies a twin's disks as a power failure would leave them. The copy is stopped.
+func (w *World) clone(from *twin) (*twin, error) {
+	// Once all other goroutines are blocked, nothing changes the disks until this one blocks too.
+	synctest.Wait()
+	w.Auditor.recordRoots(from.voters)
+
+	dir, err := os.MkdirTemp(w.cfg.Dir, "twin")
+	if err != nil {
+		return nil, err
+	}
+
+	copied := &twin{net: memnet.New(memnet.Config{Latency: w.latency}), daysAhead: from.daysAhead}
+	for _, source := range from.voters {
+		n := &Node{
+			Region: source.Region, Index: source.Index, Votes: true, ID: source.ID,
+			world: w, key: source.key, document: source.document, twin: copied,
+			dir: filepath.Join(dir, source.Name()), disk: newDisk(),
+		}
+		n.disk.states = maps.Clone(source.disk.states)
+		n.disk.named = source.disk.named
+		if n.disk.log, err = copyLog(source.disk.log); err != nil {
+			return nil, err
+		}
+		if err := copyPrivate(source.dir, n.dir, ""); err != nil {
+			return nil, err
+		}
+		copied.voters = append(copied.voters, n)
+	}
+	return copied, nil
+}
+
+// copyPrivate copies the files whose paths have a suffix. Unlike [os.CopyFS], it keeps key files private.
+func copyPrivate(from, to, suffix string) error {
+	return fs.WalkDir(os.DirFS(from), ".", func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, suffix) {
+			return err
+		}
+		if entry.IsDir() {
+			return os.MkdirAll(filepath.Join(to, path), 0o700)
+		}
+
+		data, err := os.ReadFile(filepath.Join(from, path)) //nolint:gosec // in the simulator's own directory
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(to, path), data, 0o600)
+	})
+}
+
+// startTwin starts a clone, with every key that its regions have had.
+func (w *World) startTwin(t *twin) error {
+	for _, n := range t.voters {
+		original := w.node(n.ID)
+		if err := copyPrivate(original.dir, n.dir, ".key"); err != nil {
+			return fmt.Errorf("copy the keys of %s: %w", n.Name(), err)
+		}
+		n.byzantine.Store(original.byzantine.Load())
+		n.machine.clock.Store(w.leaped.Load())
+	}
+	return start(t.voters)
+}
+
+// stop stops all voters at once, or the remaining ones would search for the stopped ones.
+func (t *twin) stop() error {
+	errs := make([]error, len(t.voters))
+	var stopping sync.WaitGroup
+	for i, n := range t.voters {
+		stopping.Go(func() { errs[i] = n.Stop() })
+	}
+	stopping.Wait()
+	return errors.Join(errs...)
+}
+
+// twinProxy stands between the twins and the honest regions, which see only the original's network identities. It
+// chooses the twin that each honest region talks to. It is safe for concurrent use.
+type twinProxy struct {
+	world    *World
+	original *twin
+
+	mu      sync.Mutex
+	routes  map[string]*twinRoute // by honest region
+	fresh   *twin                 // is shown to a region once it asks for entry 0; may be nil
+	greeter *twin                 // answers handshakes, and so tells who the voters are
+}
+
+// twinRoute has the twins that one honest region talks to. Nil stands for none.
+type twinRoute struct {
+	serves  *twin            // sends its entries and snapshots
+	signs   *twin            // exchanges checkpoints and cosignatures
+	streams []network.Stream // on which serves sends
+}
+
+func newTwinProxy(w *World, original *twin) *twinProxy {
+	return &twinProxy{world: w, original: original, greeter: original, routes: map[string]*twinRoute{}}
+}
+
+// isProxied reports whether the proxy chooses a twin for a protocol. The original serves all others.
+func isProxied(proto protocol.ID) bool {
+	return proto == p2p.ProtocolEntries || proto == p2p.ProtocolAttest || proto == p2p.ProtocolJoin
+}
+
+// route returns the route of a region. The caller holds mu.
+func (p *twinProxy) route(region string) *twinRoute {
+	if p.routes[region] == nil {
+		p.routes[region] = &twinRoute{serves: p.original, signs: p.original}
+	}
+	return p.routes[region]
+}
+
+// connect changes the route of a region, and ends the streams of its mirrors so that they ask again.
+func (p *twinProxy) connect(region string, serves, signs *twin) {
+	p.mu.Lock()
+	ended := p.route(region).streams
+	p.routes[region] = &twinRoute{serves: serves, signs: signs}
+	p.mu.Unlock()
+
+	for _, s := range ended {
+		_ = s.Reset()
+	}
+}
+
+func (p *twinProxy) setFresh(t *twin) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.fresh = t
+}
+
+func (p *twinProxy) setGreeter(t *twin) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.greeter = t
+}
+
+// honestPeer returns the node of an honest region that has an ID, or nil.
+func (p *twinProxy) honestPeer(id peer.ID) *Node {
+	if n := p.world.node(id); n != nil && n.byzantine.Load() == nil {
+		return n
+	}
+	return nil
+}
+
+// divert passes a stream that an original voter has received to its copy in the chosen twin. It returns false if the
+// original must handle the stream.
+func (p *twinProxy) divert(voter *Node, proto protocol.ID, s network.Stream) bool {
+	caller := p.honestPeer(s.Conn().RemotePeer())
+	if caller == nil {
+		return false
+	}
+
+	chosen := p.choose(caller, voter.Region, proto, s)
+	if chosen == p.original {
+		return false
+	}
+
+	var handle network.StreamHandler
+	if chosen != nil {
+		if host := chosen.net.Host(voter.ID); host != nil {
+			handle = host.Handler(proto)
+		}
+	}
+	if handle == nil {
+		_ = s.Reset()
+		return true
+	}
+
+	handle(s)
+	return true
+}
+
+func (p *twinProxy) choose(caller *Node, liar string, proto protocol.ID, s network.Stream) *twin {
+	// A real proxy would read this from the request.
+	asksFromStart := proto == p2p.ProtocolEntries && caller.hasEmptyMirror(liar)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	route := p.route(caller.Region)
+	switch proto {
+	case p2p.ProtocolJoin:
+		return p.greeter
+	case p2p.ProtocolAttest:
+		return route.signs
+	}
+
+	if asksFromStart && p.fresh != nil {
+		route.serves = p.fresh
+		route.signs = p.fresh
+	}
+	route.streams = append(route.streams, s)
+	return route.serves
+}
+
+// dial opens a stream from a twin's voter to an honest node. Every twin may read the honest ledgers, but only the
+// chosen one may send signatures.
+func (p *twinProxy) dial(ctx context.Context, voter, to *Node, proto protocol.ID) (network.Stream, error) {
+	from := voter.twin
+	if from == nil {
+		from = p.original
+	}
+
+	p.mu.Lock()
+	signs := p.route(to.Region).signs
+	p.mu.Unlock()
+	if proto == p2p.ProtocolAttest && from != signs {
+		return nil, errSilent
+	}
+
+	host := p.original.net.Host(voter.ID)
+	if host == nil {
+		return nil, errNotRunning
+	}
+	return host.NewStream(ctx, to.ID, proto)
+}
+
+// readMirror calls fn with a voter's mirror of a region, if it is running and has one.
+func (n *Node) readMirror(region string, fn func(*fsm.View)) {
+	if up := n.Running(); up != nil {
+		_ = up.ReadMirror(region, func(v *fsm.View) error {
+			fn(v)
+			return nil
+		})
+	}
+}
+
+func (n *Node) hasEmptyMirror(region string) (empty bool) {
+	n.readMirror(region, func(v *fsm.View) {
+		size, err := v.Ledger().Size()
+		empty = err == nil && size == 0
+	})
+	return empty
+}

@@ -1,0 +1,312 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// This file has the steps that happen to the honest regions while the liars lie.
+
+const (
+	// decisionTime is enough for regions that can reach a quorum to adopt a document.
+	decisionTime = 40 * time.Second
+	// downTime is how long a node that restarts is down.
+	downTime = 10 * time.Second
+)
+
+func (r *twinsRun) honestNodes() []*Node {
+	return slices.DeleteFunc(r.world.All(), func(n *Node) bool { return r.lies(n.Region) })
+}
+
+// join adds a region to the federation.
+func (r *twinsRun) join(twinStep) error {
+	used := len(r.world.regions)
+	if used == len(regionLetters) {
+		return nil
+	}
+
+	name := regionLetters[used : used+1]
+	next := r.world.Fed.Document.Next()
+	next.Regions = append(next.Regions, r.world.newcomer(name))
+	if err := r.decide(next); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(r.ctx, twinPatience)
+	defer cancel()
+	if err := r.world.startRegion(ctx, name); err != nil {
+		return err
+	}
+
+	r.within(electionTime, func() bool { return r.world.Voters(name)[0].Running().NotReady() == "" })
+	return nil
+}
+
+// leave removes an honest region, unless the others would be too few to tolerate the liars.
+func (r *twinsRun) leave(step twinStep) error {
+	tolerated := federation.FaultsTolerated(len(r.world.names) - 1)
+	if !slices.Contains(r.honest(), step.name) || tolerated < len(r.setup.liars) {
+		return nil
+	}
+
+	next := r.world.Fed.Document.Next()
+	next.RemoveRegion(step.name)
+	if err := r.decide(next); err != nil {
+		return err
+	}
+
+	r.reach("a region left")
+	r.checks.safety()
+	r.world.names = slices.DeleteFunc(r.world.names, func(name string) bool { return name == step.name })
+	return r.stopRegion(step.name)
+}
+
+// rekey gives a region new keys.
+func (r *twinsRun) rekey(step twinStep) error {
+	if !slices.Contains(r.world.names, step.name) {
+		return nil
+	}
+
+	next := r.world.Fed.Document.Next()
+	if err := r.world.renewKeys(next, step.name, r.votersOf(step.name)); err != nil {
+		return err
+	}
+	if r.lies(step.name) {
+		return r.request(next, "a liar got new keys")
+	}
+	return r.decide(next)
+}
+
+// decide makes the regions adopt a document of the honest operators. The liars must not be able to prevent that.
+func (r *twinsRun) decide(next *federation.Document) error {
+	adopted, err := r.propose(next, twinPatience)
+	if err != nil || adopted {
+		return err
+	}
+
+	r.checks.violated(InvariantLiveness, "the honest regions have not adopted version %d after %v",
+		next.Version, twinPatience)
+	return errScheduleEnds
+}
+
+// request proposes a document that a liar asks for. The honest operators approve it, but their regions may refuse it.
+func (r *twinsRun) request(next *federation.Document, success string) error {
+	// No command would let an operator approve an invalid document.
+	if valid := next.Check() == nil && r.world.Fed.Document.CheckSuccessor(next) == nil; !valid {
+		return nil
+	}
+
+	adopted, err := r.propose(next, decisionTime)
+	if err != nil {
+		return err
+	}
+	if !adopted {
+		// The approvals stand, so it is open which document the next step would have to amend.
+		r.reach("a liar's document was refused")
+		return errScheduleEnds
+	}
+
+	r.reach(success)
+	return nil
+}
+
+// propose makes the operators of all regions approve a document, and reports whether the honest regions that can be
+// reached have adopted it. If that needs the others, they come back.
+func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool, error) {
+	w := r.world
+	active := w.Fed.Document
+	w.documentsMu.Lock()
+	w.documents[next.Version] = next
+	w.documentsMu.Unlock()
+
+	approved := map[string]bool{}
+	adopted := func() bool {
+		for _, region := range w.names {
+			leader := w.Leader(region)
+			if !approved[region] && leader != nil && leader.Running().Document().Version == active.Version {
+				approved[region] = r.approve(leader, active, next) == nil
+			}
+		}
+		return r.haveAdopted(next)
+	}
+
+	if r.hasOutage() && !r.within(decisionTime, adopted) {
+		if err := r.heal(twinStep{}); err != nil {
+			return false, err
+		}
+	}
+	if !r.within(limit, adopted) {
+		return false, nil
+	}
+
+	w.documentsMu.Lock()
+	w.Fed.Document = next
+	w.documentsMu.Unlock()
+	return true, nil
+}
+
+func (r *twinsRun) approve(leader *Node, active, next *federation.Document) error {
+	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	defer cancel()
+	return r.world.approve(ctx, leader, active, next)
+}
+
+// haveAdopted reports whether there are reachable voters that follow the protocol, and all of them use a document.
+func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
+	for _, n := range r.world.All() {
+		up := n.Running()
+		_, stays := document.Region(n.Region)
+		if up == nil || !n.Votes || !n.honest() || !stays || r.isCut[n.Region] {
+			continue
+		}
+
+		if up.Document().Version != document.Version {
+			return false
+		}
+		some = true
+	}
+	return some
+}
+
+// restart crashes a node of an honest region, and starts it again a little later.
+func (r *twinsRun) restart(step twinStep) error {
+	if !slices.Contains(r.honest(), step.name) {
+		return nil
+	}
+
+	nodes := r.world.Nodes(step.name)
+	n := nodes[step.numbers[0]%len(nodes)]
+	if n.Running() == nil {
+		return nil
+	}
+
+	r.checks.crashes(n)
+	if err := n.Crash(); err != nil {
+		return err
+	}
+	r.sleep(downTime)
+
+	err := n.Start(r.ctx)
+	r.sleep(sealTime)
+	return err
+}
+
+// away stops an honest region until the next heal.
+func (r *twinsRun) away(step twinStep) error {
+	if !slices.Contains(r.honest(), step.name) {
+		return nil
+	}
+	return r.stopRegion(step.name)
+}
+
+func (r *twinsRun) stopRegion(region string) (err error) {
+	for _, n := range r.world.Nodes(region) {
+		err = errors.Join(err, n.Stop())
+	}
+	return err
+}
+
+// cut separates an honest region from the other honest ones until the next heal. The liars still reach it.
+func (r *twinsRun) cut(step twinStep) error {
+	if !slices.Contains(r.honest(), step.name) {
+		return nil
+	}
+
+	r.isCut[step.name] = true
+	r.world.partition("cut "+step.name, func(from, to *Node) bool {
+		crosses := (from.Region == step.name) != (to.Region == step.name)
+		return crosses && !r.lies(from.Region) && !r.lies(to.Region)
+	})
+	return nil
+}
+
+func (r *twinsRun) hasOutage() bool {
+	return len(r.isCut) > 0 || slices.ContainsFunc(r.honestNodes(), func(n *Node) bool { return n.Running() == nil })
+}
+
+// heal ends every away and cut.
+func (r *twinsRun) heal(twinStep) error {
+	if !r.hasOutage() {
+		return nil
+	}
+
+	for region := range r.isCut {
+		r.world.partition("cut "+region, nil)
+	}
+	clear(r.isCut)
+
+	err := start(r.honestNodes())
+	r.sleep(switchTime)
+	return err
+}
+
+// days lets days pass on all clocks. The honest regions write on each of them, and prune at its end.
+func (r *twinsRun) days(step twinStep) error {
+	w := r.world
+	r.fillTile()
+
+	for range step.numbers[0] {
+		for _, region := range r.honest() {
+			_, _ = r.submit(region) // a region that is away has no entry on this day
+		}
+		r.sleep(sealTime)
+
+		// The auditor needs every entry and root before it is pruned.
+		r.checks.safety()
+		if err := w.Auditor.reexecution.keepUp(); err != nil {
+			return err
+		}
+		r.prune(r.honestNodes())
+		r.checks.safety()
+
+		w.days.Add(1)
+		w.leap(24 * time.Hour)
+		if r.parent != nil {
+			r.parent.leap(24 * time.Hour)
+		}
+		for _, t := range r.copies[1:] {
+			for _, n := range t.voters {
+				skewClock(&n.machine, 24*time.Hour)
+			}
+		}
+	}
+
+	if slices.ContainsFunc(r.honestNodes(), (*Node).hasPruned) {
+		r.reach("an honest region pruned")
+	}
+	return nil
+}
+
+// fillTile gives the first honest region enough entries to prune some. One region suffices, and keeps the run cheap.
+func (r *twinsRun) fillTile() {
+	region := r.honest()[0]
+	if r.filled || r.world.Leader(region) == nil {
+		return
+	}
+
+	r.filled = true
+	r.appendTo(&twin{voters: r.world.Voters(region)}, ledger.TileWidth)
+}
+
+// submit appends an entry to the ledger of an honest region, and returns its index.
+func (r *twinsRun) submit(region string) (int64, error) {
+	leader := r.world.Leader(region)
+	if leader == nil {
+		return 0, errNotRunning
+	}
+
+	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	defer cancel()
+	receipt, err := r.world.Submit(ctx, leader)
+	return receipt.Index, err
+}
+
+func (r *twinsRun) wait(step twinStep) error {
+	r.sleep(time.Duration(step.numbers[0]) * time.Second)
+	return nil
+}

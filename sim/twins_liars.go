@@ -1,0 +1,342 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/pci"
+)
+
+// This file has the steps in which the liars fork their ledgers and choose who sees which fork.
+
+const (
+	// sealTime is enough for an entry to be sealed, mirrored and certified.
+	sealTime = 3 * time.Second
+	// switchTime is enough for a mirror to notice another ledger, and to begin again.
+	switchTime = 12 * time.Second
+	// electionTime is enough for a copy to elect its leaders.
+	electionTime = 15 * time.Second
+	// hashHistories is how many times history_days a ledger keeps the hashes of pruned entries.
+	hashHistories = 12
+)
+
+// copyOf returns the copy that the first argument of a step names.
+func (r *twinsRun) copyOf(step twinStep) *twin { return r.copies[step.numbers[0]%len(r.copies)] }
+
+// twin starts a copy of a running copy.
+func (r *twinsRun) twin(step twinStep) error { return r.addCopy(r.copyOf(step)) }
+
+// fork starts a copy from a backup.
+func (r *twinsRun) fork(step twinStep) error {
+	return r.addCopy(r.backups[step.numbers[0]%len(r.backups)])
+}
+
+func (r *twinsRun) addCopy(source *twin) error {
+	copied, err := r.world.clone(source)
+	if err != nil {
+		return err
+	}
+
+	r.copies = append(r.copies, copied)
+	r.startCopy(copied)
+	return nil
+}
+
+// startCopy waits until a copy can commit. One that refuses to start, for example because it lacks a key that its
+// document names, stays down: that harms only the liars.
+func (r *twinsRun) startCopy(t *twin) {
+	if err := r.world.startTwin(t); err != nil {
+		r.reach("a copy refused to start")
+		return
+	}
+
+	r.within(electionTime, func() bool {
+		return !slices.ContainsFunc(t.voters, func(n *Node) bool { return n.Running().NotReady() != "" })
+	})
+}
+
+func (r *twinsRun) backup(step twinStep) error { return r.backUp(r.copyOf(step)) }
+
+func (r *twinsRun) backUp(t *twin) error {
+	backup, err := r.world.clone(t)
+	if err != nil {
+		return err
+	}
+	r.backups = append(r.backups, backup)
+
+	voters := t.in(r.setup.liars[0])
+	if len(voters) == 0 {
+		return nil
+	}
+	return voters[0].read(func(v *fsm.View) (err error) {
+		if r.kept.Entries, err = v.Ledger().Size(); err != nil {
+			return err
+		}
+		r.kept.Root, err = v.Ledger().Root(r.kept.Entries)
+		return err
+	})
+}
+
+// write appends entries to a copy's ledgers, each with a checkpoint of its own.
+func (r *twinsRun) write(step twinStep) error {
+	for range step.numbers[1] {
+		r.appendTo(r.copyOf(step), 1)
+		r.sleep(sealTime)
+	}
+	return nil
+}
+
+// appendTo submits proofs to each leader of a copy. No other copy gets the same ones.
+func (r *twinsRun) appendTo(t *twin, count int, change ...func(*pci.Draft)) {
+	for _, leader := range t.leaders() {
+		r.agent.Follow(leader.Running().Document())
+		r.agent.NowMillis = leader.wallMillis()
+
+		var proofs [][]byte
+		for range count {
+			r.world.proofs++
+			data := map[string]any{"region": leader.Region, "session": fmt.Sprint("s", r.world.proofs)}
+			proofs = append(proofs, r.agent.Sign(action.SessionOpen, data, "", change...).Canonical())
+		}
+
+		ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+		_, _ = leader.Running().Submit(ctx, proofs) // a copy that cannot commit harms only the liars
+		cancel()
+	}
+	r.world.Auditor.recordRoots(t.voters)
+}
+
+func (n *Node) wallMillis() int64 { return time.Now().Add(n.machine.clockOffset()).UnixMilli() }
+
+// age runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
+func (r *twinsRun) age(step twinStep) error {
+	aged := r.copyOf(step)
+	setClocks := func(daysAhead int) {
+		for _, n := range aged.voters {
+			n.machine.clock.Store(r.world.leaped.Load() + int64(daysAhead)*int64(24*time.Hour))
+		}
+	}
+
+	// Only whole tiles are pruned.
+	for range ledger.TileWidth / fillProofs {
+		r.appendTo(aged, fillProofs)
+	}
+
+	// A denied proof makes a day count. An accepted one would make the ledger refuse proofs with the true time.
+	denied := func(d *pci.Draft) { d.PolicyHash = fmt.Sprintf("%064x", 1) }
+
+	// Pruning needs two snapshots, of different days.
+	for _, days := range []int{hashHistories*r.setup.historyDays + 2, 1} {
+		for range days {
+			aged.daysAhead++
+			setClocks(aged.daysAhead)
+			r.appendTo(aged, 1, denied)
+		}
+
+		setClocks(0)
+		r.sleep(time.Second)
+		r.appendTo(aged, 1)
+
+		// A snapshot needs a certificate. Mirrors may wait that long before they ask for early entries again.
+		r.sleep(35 * time.Second)
+		r.checks.safety()
+		r.prune(aged.voters)
+		r.prune(r.honestNodes())
+	}
+
+	for _, n := range aged.voters {
+		if n.hasPruned() {
+			r.reach("a copy pruned")
+		}
+	}
+	return nil
+}
+
+// prune makes nodes do now what they do every minute.
+func (r *twinsRun) prune(nodes []*Node) {
+	for _, n := range nodes {
+		if up := n.Running(); up != nil {
+			r.world.Auditor.pruning.pruned(n, up.Prune(r.ctx))
+		}
+	}
+}
+
+func (n *Node) hasPruned() (pruned bool) {
+	_ = n.read(func(v *fsm.View) error {
+		first, err := v.Ledger().First()
+		pruned = first > 0
+		return err
+	})
+	return pruned
+}
+
+// catchUp makes each copy adopt the documents that it lacks. The decisions are public. The liars write them into the
+// Raft log of a stopped copy, so the checks of its leader do not apply.
+func (r *twinsRun) catchUp(twinStep) error {
+	for _, t := range r.copies[1:] {
+		commands := map[string][][]byte{}
+		for _, leader := range t.leaders() {
+			if missing := r.missingAdoptions(leader); len(missing) > 0 {
+				commands[leader.Region] = missing
+			}
+		}
+		if len(commands) == 0 {
+			continue
+		}
+
+		r.world.Auditor.recordRoots(t.voters)
+		_ = t.stop() // it may have failed
+		for region, missing := range commands {
+			if err := appendCommands(t.in(region), missing); err != nil {
+				return err
+			}
+		}
+		r.startCopy(t)
+	}
+	return nil
+}
+
+// missingAdoptions returns the commands that bring a copy's ledger to the active document.
+func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
+	documents := r.world.documents
+	active := leader.Running().Document()
+
+	// A region that is alone needs no decision, only its operator.
+	if len(active.Regions) == 1 {
+		next := documents[active.Version+1]
+		if next == nil || r.approve(leader, active, next) != nil {
+			return nil
+		}
+		active = next
+	}
+
+	for version := active.Version + 1; version <= r.world.Fed.Document.Version; version++ {
+		decision := r.decisionOf(version)
+		if decision == nil {
+			break
+		}
+
+		step := &fsm.DocumentStep{
+			Step:         fsm.StepAdopt,
+			Version:      version,
+			Round:        decision.Round,
+			Digest:       decision.Digest,
+			Endorsements: decision.Endorsements,
+		}
+		commands = append(commands, fsm.EncodeDocumentStep(leader.wallMillis(), step, documents[version].Canonical()))
+	}
+	return commands
+}
+
+// decisionOf returns the decision on a version from the first ledger that has it, or nil.
+func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
+	for _, n := range r.world.All() {
+		_ = n.read(func(v *fsm.View) (err error) {
+			decision, err = v.DecisionOf(version)
+			return err
+		})
+		if decision != nil {
+			return decision
+		}
+	}
+	return nil
+}
+
+// appendCommands writes commands into the Raft logs of a region's stopped voters. The next leader commits them.
+func appendCommands(voters []*Node, commands [][]byte) error {
+	var longest uint64
+	for _, n := range voters {
+		last, _ := n.disk.log.LastIndex() // a log in memory does not fail
+		longest = max(longest, last)
+	}
+
+	for _, n := range voters {
+		var last raft.Log
+		err := n.disk.log.GetLog(longest, &last)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			continue // it is behind, and gets the commands from the leader
+		}
+
+		for i, command := range commands {
+			entry := &raft.Log{Index: longest + 1 + uint64(i), Term: last.Term, Type: raft.LogCommand, Data: command}
+			err = errors.Join(err, n.disk.log.StoreLog(entry))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// show lets regions talk to a copy.
+func (r *twinsRun) show(step twinStep) error {
+	r.connect(step.name, r.copyOf(step), r.copyOf(step))
+	r.sleep(switchTime)
+	return nil
+}
+
+// serve gives regions the entries of a copy without its signatures, which could convict the liars.
+func (r *twinsRun) serve(step twinStep) error {
+	r.connect(step.name, r.copyOf(step), nil)
+	r.sleep(switchTime)
+	return nil
+}
+
+// hide gives regions neither entries nor signatures.
+func (r *twinsRun) hide(step twinStep) error {
+	r.connect(step.name, nil, nil)
+	return nil
+}
+
+// everyRegion stands for all regions in an argument REGIONS.
+const everyRegion = "all"
+
+func (r *twinsRun) connect(regions string, serves, signs *twin) {
+	for _, region := range r.honest() {
+		if regions == everyRegion || strings.Contains(regions, region) {
+			r.proxy.connect(region, serves, signs)
+		}
+	}
+}
+
+// fresh shows a copy to each region that asks for the ledger from its beginning.
+func (r *twinsRun) fresh(step twinStep) error {
+	r.proxy.setFresh(r.copyOf(step))
+	return nil
+}
+
+// readmit lets the first liar claim that it has lost its disks. It asks to return with its latest backup.
+func (r *twinsRun) readmit(twinStep) error {
+	r.connect(everyRegion, nil, nil)
+
+	liar := r.setup.liars[0]
+	next := r.world.Fed.Document.Next()
+	if err := r.world.renewKeys(next, liar, r.votersOf(liar)); err != nil {
+		return err
+	}
+
+	region, _ := next.Region(liar)
+	region.Generation = next.Version
+	region.Keeps = r.kept
+	region.FormerLogKeys = nil
+	return r.request(next, "a liar was readmitted")
+}
+
+// votersOf returns the voters of a region, with all their copies.
+func (r *twinsRun) votersOf(region string) []*Node {
+	voters := slices.Clone(r.world.Voters(region))
+	for _, t := range r.copies[1:] {
+		voters = append(voters, t.in(region)...)
+	}
+	return voters
+}

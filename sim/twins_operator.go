@@ -1,0 +1,320 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/fxamacker/cbor/v2"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/memnet"
+)
+
+// This file has the steps in which the liars' operators misuse keys, names and identities.
+
+const (
+	// ownerParent stands for the parent's region in an argument OWNER.
+	ownerParent = "parent"
+
+	// greetTime is enough for a peer to connect again, and to read who the voters are.
+	greetTime = 4 * time.Second
+	// occupyStreams is how many streams each identity opens to a voter. It is more than a server allows.
+	occupyStreams = 5
+	// occupyRetryMax is shorter than downTime, so that the liars take the place of a node that restarts.
+	occupyRetryMax = 8 * time.Second
+)
+
+// seen is what a liar has read in the public document of somebody else.
+type seen struct {
+	document *federation.Document
+	region   *federation.Region
+	key      federation.Key
+}
+
+// lookUp returns a key of a region or of the parent. The keys are numbered: the log key, the cosign key, the first
+// operator and the voters.
+func (r *twinsRun) lookUp(owner string, number int) (found seen, ok bool) {
+	found.document = r.world.Fed.Document
+	if owner == ownerParent && r.parent != nil {
+		found.document = r.parent.Fed.Document
+		owner = "a"
+	}
+	if found.region, ok = found.document.Region(owner); !ok {
+		return found, false
+	}
+
+	keys := []federation.Key{found.region.LogKey, found.region.CosignKey, found.region.Operators[0]}
+	for _, voter := range found.region.Voters {
+		keys = append(keys, voter.NodeKey)
+	}
+	found.key = keys[number%len(keys)]
+	return found, true
+}
+
+// claim lets the first liar ask for new keys, and name a key of somebody else as its cosign key.
+func (r *twinsRun) claim(step twinStep) error {
+	stolen, ok := r.lookUp(step.name, step.numbers[0])
+	if !ok {
+		return nil
+	}
+
+	liar := r.setup.liars[0]
+	next := r.world.Fed.Document.Next()
+	if err := r.world.renewKeys(next, liar, r.votersOf(liar)); err != nil {
+		return err
+	}
+
+	region, _ := next.Region(liar)
+	region.CosignKey = stolen.key
+	r.reach("a liar claimed a key")
+	return r.request(next, "a liar got a key of somebody else")
+}
+
+// operation is an action of an operator, with its data.
+type operation struct {
+	action string
+	data   map[string]any
+}
+
+// operations returns every action that needs an operator, with the keys and names of somebody else. What an action
+// adds, a later one removes.
+func operations(own *federation.Document, region string, other seen) ([]operation, error) {
+	key := other.key.String()
+	name := other.region.Voters[0].Name
+	agent := "agent-of-" + other.region.Name
+	ownKey := federation.Key(fsmtest.Key("impostor of " + agent).Public()).String()
+	rival := fmt.Sprintf("%x", rivalOf(own).Digest())
+	ownDigest := fmt.Sprintf("%x", own.Digest())
+
+	child, err := fsm.RegisterChildData(region, other.document.Name, other.document)
+	if err != nil {
+		return nil, err
+	}
+
+	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.Member, Key: other.key}}}.Data(own, region)
+	invitation := map[string]any{"ledger": member["ledger"], "name": name + "-invited", "role": "member", "key": key}
+	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
+	registration := func(key string) map[string]any {
+		return map[string]any{"agent_id": agent, "agent_type": "PAT", "public_key": key, "owner": name}
+	}
+
+	list := []operation{
+		{action.RegionVoter, voterAddition(name, other.key)},
+		{action.RegionVoter, map[string]any{"op": fsm.VoterRemove, "node": key}},
+		{action.AgentRegister, registration(key)},
+		{action.AgentRegister, registration(ownKey)},
+		{action.AgentTeams, map[string]any{"agent_id": agent, "teams": []any{other.region.Name}}},
+		{action.TextErase, map[string]any{"agent_id": agent}},
+		{action.AgentRevoke, map[string]any{"agent_id": agent}},
+		{action.AccessGrant, member},
+		{action.AccessRevoke, grant.RevokeData(own, region, grant.Ref{Name: name, Key: other.key})},
+		{action.AccessInvite, invitation},
+		{action.ChildRegister, child},
+		{action.ChildRemove, map[string]any{"child": other.document.Name}},
+		{action.RegionRules, map[string]any{"layer": layer, "document": ownDigest, "previous": ""}},
+		{action.RegionRecover, map[string]any{"survivor": key, "entries": 1, "root": ownDigest}},
+		{action.FederationApprove, map[string]any{"version": own.Version + 1, "digest": rival}},
+		{action.FederationAdopt, map[string]any{"version": own.Version + 1, "digest": rival}},
+	}
+	for _, op := range list {
+		op.data["region"] = region
+	}
+	return list, nil
+}
+
+// rivalOf returns a successor of a document that only the liars want.
+func rivalOf(own *federation.Document) *federation.Document {
+	rival := own.Next()
+	fsmtest.Stricter(rival)
+	return rival
+}
+
+func voterAddition(name string, key federation.Key) map[string]any {
+	return map[string]any{
+		"op":        fsm.VoterAdd,
+		"node":      key.String(),
+		"name":      name,
+		"addresses": []any{memnet.Address(key[:])},
+	}
+}
+
+// operate submits all [operations] to a copy.
+func (r *twinsRun) operate(step twinStep) error {
+	other, ok := r.lookUp(step.name, step.numbers[1])
+	if !ok {
+		return nil
+	}
+
+	target := r.copyOf(step)
+	for _, leader := range target.leaders() {
+		list, err := operations(leader.Running().Document(), leader.Region, other)
+		if err != nil {
+			return err
+		}
+
+		for _, op := range list {
+			if !r.submitAsOperator(leader, op) {
+				continue
+			}
+
+			r.reach("a liar's operator changed its ledger")
+			if op.action == action.RegionVoter {
+				r.greet(target)
+			}
+		}
+	}
+
+	r.sleep(sealTime)
+	return nil
+}
+
+func (r *twinsRun) submitAsOperator(leader *Node, op operation) (accepted bool) {
+	document := leader.Running().Document()
+	var proof []byte
+	r.world.byOperator(leader.Region, func(operator *fsmtest.Sender) {
+		operator.Follow(document)
+		proof = operator.Sign(op.action, op.data, "").Canonical()
+	})
+
+	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
+	defer cancel()
+	if op.action == action.FederationApprove || op.action == action.FederationAdopt {
+		return refusal(leader.Running().Adopt(ctx, proof, rivalOf(document).Canonical())) == nil
+	}
+	return refusal(leader.submit(ctx, proof)) == nil
+}
+
+// greet makes the honest nodes connect again, and lets a copy tell them who its voters are.
+func (r *twinsRun) greet(greeter *twin) {
+	original := r.copies[0]
+	r.proxy.setGreeter(greeter)
+	defer r.proxy.setGreeter(original)
+
+	for _, voter := range original.voters {
+		if h := original.net.Host(voter.ID); h != nil {
+			for _, n := range r.honestNodes() {
+				_ = h.Network().ClosePeer(n.ID)
+			}
+		}
+	}
+	r.sleep(greetTime)
+}
+
+// invent starts short-lived copies. Each adds as many new voters as a ledger allows, and tells the honest nodes.
+func (r *twinsRun) invent(step twinStep) error {
+	for range step.numbers[0] {
+		copied, err := r.world.clone(r.copies[0])
+		if err != nil {
+			return err
+		}
+		r.startCopy(copied)
+
+		for _, leader := range copied.leaders() {
+			r.addVoters(leader)
+		}
+		r.greet(copied)
+		_ = copied.stop() // it may have failed
+	}
+	return nil
+}
+
+func (r *twinsRun) addVoters(leader *Node) {
+	for range VotersMax {
+		name := fmt.Sprint("invented-", len(r.invented))
+		key := fsmtest.Key(name)
+		data := voterAddition(name, key.Public())
+		data["region"] = leader.Region
+		if !r.submitAsOperator(leader, operation{action.RegionVoter, data}) {
+			return
+		}
+
+		r.invented = append(r.invented, key)
+		r.reach("a liar invented voters")
+	}
+}
+
+// occupy makes every identity of the liars hold as many streams of entries as the voters of a region allow, until the
+// run ends.
+func (r *twinsRun) occupy(step twinStep) error {
+	if !slices.Contains(r.honest(), step.name) {
+		return nil
+	}
+
+	var identities []host.Host
+	for _, voter := range r.copies[0].voters {
+		if h := r.world.net.Host(voter.ID); h != nil {
+			identities = append(identities, h)
+		}
+	}
+	for _, key := range r.invented {
+		h, err := r.hostOfInvented(key)
+		if err != nil {
+			return err
+		}
+		identities = append(identities, h)
+	}
+
+	// The request of the entries protocol: version 1, and the region's ledger from entry 0.
+	body, err := p2p.Marshal(map[int]any{1: step.name, 2: 0, 4: 0})
+	if err != nil {
+		return err
+	}
+	request := map[int]any{1: 1, 2: cbor.RawMessage(body)}
+
+	for _, from := range slices.Repeat(identities, occupyStreams) {
+		for _, voter := range r.world.Voters(step.name) {
+			r.running.Go(func() { r.holdStream(from, voter.ID, request) })
+		}
+	}
+	r.sleep(sealTime)
+	return nil
+}
+
+// hostOfInvented returns the host of an invented voter, which runs until the run ends.
+func (r *twinsRun) hostOfInvented(key *pci.PrivateKey) (host.Host, error) {
+	if h := r.world.net.Host(p2p.PeerID(key.Public())); h != nil {
+		return h, nil
+	}
+
+	h, err := r.world.net.NewHost(p2p.HostKey(key))
+	if err != nil {
+		return nil, err
+	}
+	r.running.Go(func() {
+		<-r.ctx.Done()
+		_ = h.Close()
+	})
+	return h, nil
+}
+
+// holdStream reads a ledger, and asks again whenever the stream ends.
+func (r *twinsRun) holdStream(from host.Host, to peer.ID, request any) {
+	for failures := 1; ; failures++ {
+		if s, err := from.NewStream(r.ctx, to, p2p.ProtocolEntries); err == nil {
+			stop := context.AfterFunc(r.ctx, func() { _ = s.Reset() })
+			_ = p2p.WriteMessage(s, 1<<10, request) // after an error, reading fails too
+			if _, err := s.Read(make([]byte, 1)); err == nil {
+				r.reach("a liar held streams")
+				_, _ = io.Copy(io.Discard, s)
+			}
+			stop()
+			_ = s.Reset()
+		}
+
+		if periodic.Sleep(r.ctx, periodic.Backoff(time.Second, occupyRetryMax, failures)) != nil {
+			return
+		}
+	}
+}

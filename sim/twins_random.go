@@ -1,0 +1,216 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+)
+
+// RandomSchedule draws a schedule. Equal seeds give equal schedules.
+//
+// Each schedule uses only a few kinds of moves, as in "Swarm Testing" (Groce et al.). An attack needs several moves of
+// one kind in a row, and most other kinds would get the liars convicted first.
+func RandomSchedule(seed uint64) Schedule {
+	draw := &scheduleDraw{Rand: rand.New(rand.NewPCG(seed, 0x7717))} //nolint:gosec // draws a plan, guards no secret
+	draw.federation()
+	draw.opening()
+
+	var kinds []func()
+	moves := draw.moves()
+	for range 2 + draw.IntN(3) {
+		kinds = append(kinds, pick(draw, moves...))
+	}
+	for range 4 + draw.IntN(4) {
+		pick(draw, kinds...)()
+	}
+
+	draw.add("wait:15")
+	return draw.words
+}
+
+// scheduleDraw is a schedule that is being drawn, with what its words have brought about.
+type scheduleDraw struct {
+	*rand.Rand
+	words Schedule
+
+	liars, honest   []string
+	regions, nodes  int // how many names are used; nodes in each region
+	copies, backups int
+	hasParent       bool
+	hasAged         bool
+	daysPassed      bool
+	hasInvented     bool
+}
+
+func pick[T any](d *scheduleDraw, choices ...T) T { return choices[d.IntN(len(choices))] }
+
+func (d *scheduleDraw) oneIn(n int) bool { return d.IntN(n) == 0 }
+
+func (d *scheduleDraw) add(format string, args ...any) {
+	d.words = append(d.words, strings.Fields(fmt.Sprintf(format, args...))...)
+}
+
+// federation draws the setup. The expensive ones are rare.
+func (d *scheduleDraw) federation() {
+	d.regions = 4
+	d.nodes = 1
+	liars := pick(d, "a", "a", "d")
+	founders := pick(d, 1, 1, 4)
+
+	switch d.IntN(12) {
+	case 0:
+		d.regions = 7
+		liars = pick(d, "ab", "ag", "fg")
+		founders = pick(d, 1, 2, 7, 7)
+		d.add("regions:7")
+	case 1:
+		d.nodes = 3
+		d.add("voters:3")
+	case 2, 3:
+		d.nodes = 3
+		d.add("members:2")
+	}
+
+	d.add("liar:%s", liars)
+	if founders > 1 {
+		d.add("founders:%d", founders)
+	}
+	if d.hasParent = d.oneIn(6); d.hasParent {
+		d.add("parent")
+	}
+	d.add("%s", pick(d, "", "keep:0", "keep:3"))
+
+	names := fsmtest.RegionNames(d.regions)
+	d.liars = strings.Split(liars, "")
+	d.honest = slices.DeleteFunc(names, func(name string) bool { return strings.Contains(liars, name) })
+
+	// There is a backup of each version from the first one that has a liar.
+	firstLiar := strings.Index(regionLetters, d.liars[0]) + 1
+	d.backups = d.regions - max(founders, firstLiar) + 1
+	d.copies = 1
+}
+
+// opening gives the liars something to lie with: a certified history, and copies that differ from it.
+func (d *scheduleDraw) opening() {
+	d.add("write:0:1 backup:0 write:0:%d", pick(d, 1, 1, 10))
+	d.backups++
+
+	for range d.IntN(3) {
+		d.add("twin:0 write:%d:1", d.copies)
+		d.copies++
+	}
+
+	old := d.copies
+	d.copies++
+	d.add("fork:%d", pick(d, 0, 0, d.IntN(d.backups)))
+	if d.oneIn(2) {
+		d.add("age:%d", old)
+	} else {
+		d.add("write:%d:2", old)
+	}
+
+	d.add("catchup")
+	if !d.oneIn(3) {
+		d.add("fresh:%d", pick(d, old, old, d.anyCopy()))
+	}
+}
+
+func (d *scheduleDraw) anyCopy() int      { return d.IntN(d.copies) }
+func (d *scheduleDraw) anyHonest() string { return pick(d, d.honest...) }
+
+func (d *scheduleDraw) audience() string {
+	return pick(d, everyRegion, everyRegion, everyRegion, d.anyHonest(), d.anyHonest()+d.anyHonest())
+}
+
+// anyKey returns the arguments OWNER:KEY.
+func (d *scheduleDraw) anyKey() string {
+	owner := d.anyHonest()
+	if d.hasParent && !d.oneIn(4) {
+		owner = ownerParent
+	}
+	return fmt.Sprintf("%s:%d", owner, d.IntN(4))
+}
+
+// moves returns the kinds of moves. One that is listed twice is twice as likely.
+func (d *scheduleDraw) moves() []func() {
+	serve := func() { d.add("serve:%d:%s", d.anyCopy(), d.audience()) }
+	show := func() { d.add("show:%d:%s", d.anyCopy(), d.audience()) }
+	write := func() { d.add("write:%d:2", d.anyCopy()) }
+	restart := func() { d.add("restart:%s:%d", d.anyHonest(), d.IntN(d.nodes)) }
+	operate := func() { d.add("operate:%d:%s", pick(d, 0, d.anyCopy()), d.anyKey()) }
+	outage := func() {
+		d.add("%s", pick(d, "away:"+d.anyHonest(), "cut:"+d.anyHonest(), "heal", "hide:"+d.audience()))
+	}
+
+	return []func(){
+		serve, serve, serve, serve, show, show, show, write, restart, operate, outage, outage,
+		d.fork, d.age, d.days, d.changeRegions, d.changeRegions, d.readmit, d.readmit, d.changeKeys, d.occupy,
+	}
+}
+
+func (d *scheduleDraw) fork() {
+	d.add("backup:%d", d.anyCopy())
+	d.backups++
+	d.add("fork:%d write:%d:1 catchup", d.IntN(d.backups), d.copies)
+	d.copies++
+}
+
+// age is drawn once, because it is the most expensive move.
+func (d *scheduleDraw) age() {
+	if !d.hasAged {
+		d.hasAged = true
+		d.add("age:%d", pick(d, 0, d.anyCopy()))
+	}
+}
+
+// days is drawn once. A region that misses twelve times history_days would need its operators.
+func (d *scheduleDraw) days() {
+	if !d.daysPassed {
+		d.daysPassed = true
+		d.add("days:%d", pick(d, 2, 6))
+	}
+}
+
+func (d *scheduleDraw) changeRegions() {
+	if len(d.honest) <= 2*len(d.liars)+1 {
+		d.honest = append(d.honest, regionLetters[d.regions:d.regions+1])
+		d.regions++
+		d.add("join catchup")
+		return
+	}
+
+	leaves := d.anyHonest()
+	d.honest = slices.DeleteFunc(d.honest, func(name string) bool { return name == leaves })
+	d.add("leave:%s catchup", leaves)
+}
+
+func (d *scheduleDraw) readmit() {
+	if d.oneIn(3) {
+		d.add("backup:%d", d.anyCopy())
+		d.backups++
+	}
+	d.add("readmit catchup show:%d:%s", d.anyCopy(), d.audience())
+}
+
+func (d *scheduleDraw) changeKeys() {
+	if d.hasParent && d.oneIn(2) {
+		d.add("claim:%s", d.anyKey())
+		return
+	}
+	d.add("rekey:%s catchup", pick(d, d.anyHonest(), d.anyHonest(), d.liars[0]))
+}
+
+// occupy takes the streams of a region, and then lets nodes compete for those that are left.
+func (d *scheduleDraw) occupy() {
+	if d.hasInvented {
+		d.add("restart:%s:0", d.anyHonest())
+		return
+	}
+
+	d.hasInvented = true
+	victim := d.anyHonest()
+	d.add("invent:%d hide:all occupy:%s restart:%s:%d", pick(d, 1, 20), victim, victim, d.nodes-1)
+}

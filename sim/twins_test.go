@@ -1,0 +1,156 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+)
+
+// TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each
+// schedule that `bizra-sim --scenario twins` finds. The last column is what a run must reach, so that it cannot pass by
+// doing nothing.
+func TestKeptSchedules(t *testing.T) {
+	for _, kept := range []struct{ name, schedule, reaches string }{
+		{"equivocation", "founders:4 twin:0 write:0:1 write:1:1 show:1:b", "alarm: evidence"},
+		{"a ledger begins again", "founders:4 write:0:2 fork:0 write:1:1 age:1 show:1:all", "alarm: refuses"},
+		{"the founder certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
+		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a liar was readmitted"},
+		{"a clock runs ahead", "founders:4 age:0", "a copy pruned"},
+		{"invented voters take all streams", "founders:4 members:2 invent:20 hide:all occupy:c restart:c:2 restart:b:0", "a liar invented voters"},
+		{"a region claims a key of the parent", "founders:4 parent claim:parent:0", "a liar claimed a key"},
+		{"an operator uses the keys of others", "fork:0 operate:1:b:3 operate:0:b:3", "a liar's operator changed its ledger"},
+		{"a region leaves", "founders:4 join leave:b", "a region left"},
+		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
+	} {
+		t.Run(kept.name, func(t *testing.T) {
+			schedule, err := ParseSchedule(kept.schedule)
+			noError(t, err)
+
+			result, err := RunTwins(schedule, nil)
+			t.Logf("bizra-sim --scenario twins --schedule '%s'\n%s", schedule, strings.Join(result.Steps, "\n"))
+			noError(t, err)
+
+			for _, v := range result.Violations {
+				t.Errorf("violated: %s: %s", v.Invariant, v.What)
+			}
+			if !slices.Contains(result.Reached, kept.reaches) {
+				t.Errorf("the run reached %q, want %q among them", result.Reached, kept.reaches)
+			}
+		})
+	}
+}
+
+func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
+	unused := twinWords()
+	delete(unused, "history") // a longer history only makes a run slower
+
+	for seed := range uint64(1000) {
+		schedule := RandomSchedule(seed)
+		if again := RandomSchedule(seed); !slices.Equal(schedule, again) {
+			t.Fatalf("seed %d gives %q, and then %q", seed, schedule, again)
+		}
+		if _, err := ParseSchedule(schedule.String()); err != nil {
+			t.Fatalf("seed %d gives %q: %v", seed, schedule, err)
+		}
+
+		for _, word := range schedule {
+			name, _, _ := strings.Cut(word, ":")
+			delete(unused, name)
+		}
+	}
+
+	for name := range unused {
+		t.Errorf("no schedule has the word %s", name)
+	}
+}
+
+func TestParseSchedule(t *testing.T) {
+	for line, want := range map[string]string{
+		"":                                       "",
+		"regions:7 liar:ag parent show:1:bc":     "",
+		"meteor":                                 `there is no word "meteor"`,
+		"show:1":                                 "write show:COPY:REGIONS",
+		"show:1:B":                               "malformed",
+		"catchup:1":                              "write catchup,",
+		"wait:-1":                                "malformed",
+		fmt.Sprint("wait:", scheduleNumberMax):   "",
+		fmt.Sprint("wait:", scheduleNumberMax+1): "malformed",
+		strings.Repeat("heal ", scheduleWordsMax):   "",
+		strings.Repeat("heal ", scheduleWordsMax+1): "at most 200",
+		fmt.Sprint("regions:", twinRegionsMax):      "",
+		fmt.Sprint("regions:", twinRegionsMax+1):    "out of range",
+		fmt.Sprint("members:", twinMembersMax):      "",
+		fmt.Sprint("members:", twinMembersMax+1):    "out of range",
+		"founders:5":                                "use 1 to 4",
+		"voters:2":                                  "use 1, 3 or 5",
+		"liar:ab":                                   "tolerate 1 liars, not 2",
+		"liar:e":                                    "from a to d",
+		"regions:7 liar:aa":                         "different regions",
+	} {
+		_, err := ParseSchedule(line)
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("parsing %.40q gives %v, want %q", line, err, want)
+		}
+	}
+}
+
+func TestShrinkKeepsOnlyTheWordsThatAFailureNeeds(t *testing.T) {
+	schedule, err := ParseSchedule("regions:7 liar:ag parent twin:0 write:1:1 age:1 heal catchup show:1:b wait:15")
+	noError(t, err)
+
+	shrunk := schedule.Shrink(func(s Schedule) bool {
+		if _, err := ParseSchedule(s.String()); err != nil {
+			t.Errorf("Shrink tries %q: %v", s, err)
+		}
+		return slices.Contains(s, "liar:ag") && slices.Contains(s, "age:1") && slices.Contains(s, "show:1:b")
+	})
+	if want := "regions:7 liar:ag age:1 show:1:b"; shrunk.String() != want {
+		t.Errorf("the schedule shrinks to %q, want %q", shrunk, want)
+	}
+}
+
+func TestLiarsUseEveryActionOfOperators(t *testing.T) {
+	document := fsmtest.New(2, 1).Document
+	other := &document.Regions[1]
+	list, err := operations(document, "a", seen{document, other, other.LogKey})
+	noError(t, err)
+
+	for _, info := range action.All() {
+		used := slices.ContainsFunc(list, func(op operation) bool { return op.action == info.Name })
+		if action.NeedsOperator(info.Name) && !used {
+			t.Errorf("no liar uses %s: add it to operations", info.Name)
+		}
+	}
+}
+
+func TestRootTreeComparesForks(t *testing.T) {
+	trunk, branch, unseen := fsmtest.Fork(9, 9, ""), fsmtest.Fork(7, 4, "branch"), fsmtest.Fork(8, 2, "unseen")
+	tree := rootTree{links: map[ledger.Hash]rootLink{}}
+	tree.record(trunk, 0)
+	tree.record(branch, 0)
+
+	at := func(v ledger.View, size int64) prefix {
+		root, err := v.Root(size)
+		noError(t, err)
+		return prefix{size, root}
+	}
+	for name, c := range map[string]struct {
+		a, b prefix
+		want relation
+	}{
+		"one ledger":            {at(trunk, 3), at(trunk, 9), relationOneLedger},
+		"before the fork":       {at(branch, 7), at(trunk, 4), relationOneLedger},
+		"after the fork":        {at(branch, 5), at(trunk, 9), relationForked},
+		"of equal size":         {at(branch, 7), at(trunk, 7), relationForked},
+		"a ledger it never saw": {at(unseen, 8), at(trunk, 1), relationUnknown},
+	} {
+		if got := tree.relate(c.a, c.b); got != c.want {
+			t.Errorf("%s: the relation is %d, want %d", name, got, c.want)
+		}
+	}
+}
