@@ -18,7 +18,7 @@ TEST_TIMEOUT ?= 15m
 # More flags for `go test`, such as -count=1 or -v.
 TEST_FLAGS ?=
 # What `make test-all` runs, one after the other.
-TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules old-python mcp chart monitoring model inference processors faults drills upgrade race fuzz cover)
+TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules old-python mcp chart monitoring model twins inference processors faults drills upgrade race fuzz cover)
 # The other modules that `make lint` checks. The linter compiles their dependencies.
 LINT_MODULES ?= storage/lake test/bench deploy/monitoring test/e2e/services
 # `make check-upgrade` starts from the last release. Until there is one, it starts from the oldest commit with today's data formats.

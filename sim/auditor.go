@@ -118,6 +118,11 @@ func (a *Auditor) Invariants() []Invariant {
 
 // watch returns the hooks through which a node reports its seals, certificates and alarms.
 func (a *Auditor) watch(watched *Node) node.Hooks {
+	// A copy of a voter is not part of the federation, but it may be the only one to have a certificate.
+	if watched.twin != nil {
+		return node.Hooks{Certificate: func(l attest.NewCertificate) { a.contradiction.learned(watched, l) }}
+	}
+
 	return node.Hooks{
 		Applied: func(res *fsm.Result) {
 			if res.Seal != nil {

@@ -5,6 +5,8 @@
 // and peers attack. It returns a [report.Report], which cmd/bizra-sim prints. Plans come from scenario files
 // ([LoadScenario]) or from a seed ([Swarm]).
 //
+// [RunTwins] runs a generated attack instead, which a [Schedule] describes in one line.
+//
 // A plan with a [Tree] runs many federations, which anchor their certificates in their parents.
 //
 // During a run, an [Auditor] checks every invariant of the system, one [Invariant] each: for example that certificates

@@ -145,7 +145,7 @@ func (f *Fault) chooseRegions(w *World) []string {
 
 	honest := slices.DeleteFunc(slices.Clone(w.names), w.isByzantine)
 	if f.isByzantine() {
-		// Some lies found the region again, which only its bootstrap voters can do.
+		// Some lies copy or restore the disks of the voters, which must not be replaced meanwhile.
 		honest = slices.DeleteFunc(honest, func(region string) bool { return w.successions[region] != nil })
 	}
 

@@ -25,7 +25,11 @@ func regionFaults() map[string]kind {
 			did:   "signed two different checkpoints",
 			begin: lieEach(equivocate),
 		},
-		"rewrite": {what: "a region starts its ledger again", did: "rewrote history", begin: lieEach(rewrite)},
+		"twins": {
+			what:  "a region shows two copies of its voters, with different ledgers",
+			did:   "ran two copies of its voters",
+			begin: lie(showTwins),
+		},
 		"bad-entry": {
 			what:  "a region presents a denied entry as accepted",
 			did:   "presented a denied entry as accepted",
@@ -131,7 +135,8 @@ func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
 	}
 }
 
-// equivocate signs another checkpoint of the same size as the last one.
+// equivocate signs another checkpoint of the same size as the last one. Unlike [showTwins], it takes no time, which
+// the short default run needs.
 func equivocate(w *World, x *ByzantineRegion) error {
 	seal, err := w.lastSeal(x.Region)
 	if err != nil {
@@ -145,30 +150,6 @@ func equivocate(w *World, x *ByzantineRegion) error {
 		x.tellEveryone(message)
 	}
 	return err
-}
-
-// rewrite bootstraps a region again with its old keys.
-func rewrite(w *World, x *ByzantineRegion) error {
-	for _, n := range w.Nodes(x.Region) {
-		if err := errors.Join(n.Stop(), n.wipe(), n.bootstrap()); err != nil {
-			return err
-		}
-	}
-
-	if err := start(w.Nodes(x.Region)); err != nil {
-		return err
-	}
-
-	n, err := w.leader(x.Region)
-	if err != nil {
-		return err
-	}
-	if _, err := w.Submit(context.Background(), n); err != nil {
-		w.Auditor.Note("%s: the new ledger denied a proof: %v", x.Region, err)
-	}
-
-	x.lies.Add(1)
-	return nil
 }
 
 // badEntry makes a region present a refused entry as accepted.

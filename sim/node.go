@@ -108,7 +108,9 @@ func (n *Node) Start(ctx context.Context) error {
 		Log:           n.world.cfg.Logger,
 	}
 
-	cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
+	if n.twin == nil {
+		cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
+	}
 	cfg.Hooks.Pattern = func() { n.patterns.Add(1) }
 	if n.world.cfg.Laptops > 0 {
 		cfg.HTTP = node.HTTPInMemory

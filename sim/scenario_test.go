@@ -124,13 +124,13 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 	}
 
 	for _, l := range rep.Lies {
-		if l.Found == nil && slices.Contains([]string{"equivocation", "bad-entry", "colluders"}, scenario) {
+		if l.Found == nil && slices.Contains([]string{"two-copies", "bad-entry", "colluders"}, scenario) {
 			t.Errorf("the lie was not found: %+v", l)
 		}
 		if scenario == ScenarioDefault && (l.ConvictedBy != rep.Honest() || l.CertificatesAfter < rep.Honest()) {
 			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterward", l)
 		}
-		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.ByzantineProofs.Attested == 0) {
+		if scenario == "two-copies" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.ByzantineProofs.Attested == 0) {
 			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v",
 				l, rep.ByzantineProofs)
 		}
@@ -142,7 +142,7 @@ func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
 	for _, want := range []string{
 		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping",
-		"founders", "slow-disk", "clock-skew", "equivocation", "rewrite",
+		"founders", "slow-disk", "clock-skew", "two-copies",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot",
 		"soak", "day", "market", "tree", "laptops", "retention",
 	} {

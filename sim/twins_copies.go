@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -61,7 +60,9 @@ func (w *World) clone(from *twin) (*twin, error) {
 			world: w, key: source.key, document: source.document, twin: copied,
 			dir: filepath.Join(dir, source.Name()), disk: newDisk(),
 		}
-		n.disk.states = maps.Clone(source.disk.states)
+		for identity, state := range source.disk.states { // an identity may be a directory
+			n.disk.states[strings.Replace(identity, source.dir, n.dir, 1)] = state
+		}
 		n.disk.named = source.disk.named
 		if n.disk.log, err = copyLog(source.disk.log); err != nil {
 			return nil, err

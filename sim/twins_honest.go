@@ -245,7 +245,8 @@ func (r *twinsRun) heal(twinStep) error {
 	return err
 }
 
-// days lets days pass on all clocks. The honest regions write on each of them, and prune at its end.
+// days lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
+// because anchors carry the true time.
 func (r *twinsRun) days(step twinStep) error {
 	w := r.world
 	r.fillTile()
@@ -266,9 +267,6 @@ func (r *twinsRun) days(step twinStep) error {
 
 		w.days.Add(1)
 		w.leap(24 * time.Hour)
-		if r.parent != nil {
-			r.parent.leap(24 * time.Hour)
-		}
 		for _, t := range r.copies[1:] {
 			for _, n := range t.voters {
 				skewClock(&n.machine, 24*time.Hour)

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -66,6 +67,17 @@ func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
 
 	for name := range unused {
 		t.Errorf("no schedule has the word %s", name)
+	}
+}
+
+func TestEveryWordIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../docs/reference/twins.md")
+	noError(t, err)
+
+	for name, word := range twinWords() {
+		if row := "| `" + word.usage(name) + "` |"; !strings.Contains(string(page), row) {
+			t.Errorf("the reference has no row %s", row)
+		}
 	}
 }
 

@@ -110,6 +110,10 @@ sim) ## Run every scenario of the simulator at full size: hours; FLAGS=--small f
 	scenario() { bin/bizra-sim --scenario "$(basename "$1" .yaml)" --html= "${flags[@]}"; }
 	each scenario sim/scenarios/*.yaml
 	;;
+twins) ## Run 2,000 new generated attacks by Byzantine regions: about an hour of one core; FLAGS='--seed 1 --runs 100' for others
+	build
+	bin/bizra-sim --scenario twins --seed "$(date +%s)" --runs 2000 "$@"
+	;;
 repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compare every write to the network; FLAGS='7 8' for other seeds
 	make --no-print-directory build-repeatable
 	[ $# -gt 0 ] || set -- 1 2 3 4 5
