@@ -40,8 +40,6 @@ type scheduleDraw struct {
 	regions, nodes  int // how many names are used; nodes in each region
 	copies, backups int
 	hasParent       bool
-	hasAged         bool
-	daysPassed      bool
 	hasInvented     bool
 }
 
@@ -60,7 +58,7 @@ func (d *scheduleDraw) federation() {
 	liars := pick(d, "a", "a", "d")
 	founders := pick(d, 1, 1, 4)
 
-	switch d.IntN(12) {
+	switch d.IntN(20) {
 	case 0:
 		d.regions = 7
 		liars = pick(d, "ab", "ag", "fg")
@@ -69,7 +67,7 @@ func (d *scheduleDraw) federation() {
 	case 1:
 		d.nodes = 3
 		d.add("voters:3")
-	case 2, 3:
+	case 2, 3, 4:
 		d.nodes = 3
 		d.add("members:2")
 	}
@@ -98,7 +96,7 @@ func (d *scheduleDraw) opening() {
 	d.add("write:0:1 backup:0 write:0:%d", pick(d, 1, 1, 10))
 	d.backups++
 
-	for range d.IntN(3) {
+	for range pick(d, 0, 1, 2, 2) {
 		d.add("twin:0 write:%d:1", d.copies)
 		d.copies++
 	}
@@ -106,7 +104,7 @@ func (d *scheduleDraw) opening() {
 	old := d.copies
 	d.copies++
 	d.add("fork:%d", pick(d, 0, 0, d.IntN(d.backups)))
-	if d.oneIn(2) {
+	if !d.oneIn(3) {
 		d.add("age:%d", old)
 	} else {
 		d.add("write:%d:2", old)
@@ -137,6 +135,7 @@ func (d *scheduleDraw) anyKey() string {
 // moves returns the kinds of moves. One that is listed twice is twice as likely.
 func (d *scheduleDraw) moves() []func() {
 	serve := func() { d.add("serve:%d:%s", d.anyCopy(), d.audience()) }
+	swap := func() { d.add("serve:%d:all serve:%d:all", d.anyCopy(), d.anyCopy()) }
 	show := func() { d.add("show:%d:%s", d.anyCopy(), d.audience()) }
 	write := func() { d.add("write:%d:2", d.anyCopy()) }
 	restart := func() { d.add("restart:%s:%d", d.anyHonest(), d.IntN(d.nodes)) }
@@ -144,10 +143,23 @@ func (d *scheduleDraw) moves() []func() {
 	outage := func() {
 		d.add("%s", pick(d, "away:"+d.anyHonest(), "cut:"+d.anyHonest(), "heal", "hide:"+d.audience()))
 	}
+	changeRegions := atMost(3, d.changeRegions)
+	readmit := atMost(2, d.readmit)
 
 	return []func(){
-		serve, serve, serve, serve, show, show, show, write, restart, operate, outage, outage,
-		d.fork, d.age, d.days, d.changeRegions, d.changeRegions, d.readmit, d.readmit, d.changeKeys, d.occupy,
+		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
+		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy,
+		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys),
+	}
+}
+
+// atMost limits how often an expensive move is made.
+func atMost(times int, move func()) func() {
+	return func() {
+		if times > 0 {
+			times--
+			move()
+		}
 	}
 }
 
@@ -158,21 +170,10 @@ func (d *scheduleDraw) fork() {
 	d.copies++
 }
 
-// age is drawn once, because it is the most expensive move.
-func (d *scheduleDraw) age() {
-	if !d.hasAged {
-		d.hasAged = true
-		d.add("age:%d", pick(d, 0, d.anyCopy()))
-	}
-}
+func (d *scheduleDraw) age() { d.add("age:%d", pick(d, 0, d.anyCopy())) }
 
-// days is drawn once. A region that misses twelve times history_days would need its operators.
-func (d *scheduleDraw) days() {
-	if !d.daysPassed {
-		d.daysPassed = true
-		d.add("days:%d", pick(d, 2, 6))
-	}
-}
+// days stays below twelve times history_days, because a region that misses so many needs its operators.
+func (d *scheduleDraw) days() { d.add("days:%d", pick(d, 2, 6)) }
 
 func (d *scheduleDraw) changeRegions() {
 	if len(d.honest) <= 2*len(d.liars)+1 {
@@ -212,5 +213,11 @@ func (d *scheduleDraw) occupy() {
 
 	d.hasInvented = true
 	victim := d.anyHonest()
-	d.add("invent:%d hide:all occupy:%s restart:%s:%d", pick(d, 1, 20), victim, victim, d.nodes-1)
+
+	// Filling a server takes many copies, which pays only if the victim's own nodes compete for streams too.
+	copies := 1
+	if d.nodes > 1 {
+		copies = 20
+	}
+	d.add("invent:%d hide:all occupy:%s restart:%s:%d", copies, victim, victim, d.nodes-1)
 }
