@@ -137,10 +137,15 @@ func (r *twinsRun) age(step twinStep) error {
 
 	// Pruning needs two snapshots, of different days.
 	for _, days := range []int{hashHistories*r.setup.historyDays + 2, 1} {
-		for range days {
+		for day := range days {
 			aged.daysAhead++
 			setClocks(aged.daysAhead)
 			r.appendTo(aged, 1, denied)
+
+			// A node counts the days of its retention period when it prunes.
+			if day < r.setup.historyDays+2 {
+				r.prune(aged.voters)
+			}
 		}
 
 		setClocks(0)
