@@ -106,6 +106,9 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.Member, Key: other.key}}}.Data(own, region)
 	invitation := map[string]any{"ledger": member["ledger"], "name": name + "-invited", "role": "member", "key": key}
 	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
+	confirmation := map[string]any{
+		"document": ownDigest, "origin": other.region.Name, "replaces": "", "checkpoint": "1:" + key,
+	}
 	registration := func(key string) map[string]any {
 		return map[string]any{"agent_id": agent, "agent_type": "PAT", "public_key": key, "owner": name}
 	}
@@ -124,6 +127,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.ChildRegister, child},
 		{action.ChildRemove, map[string]any{"child": other.document.Name}},
 		{action.RegionRules, map[string]any{"layer": layer, "document": ownDigest, "previous": ""}},
+		{action.RegionConfirm, confirmation},
 		{action.RegionRecover, map[string]any{"survivor": key, "entries": 1, "root": ownDigest}},
 		{action.FederationApprove, map[string]any{"version": own.Version + 1, "digest": rival}},
 		{action.FederationAdopt, map[string]any{"version": own.Version + 1, "digest": rival}},
