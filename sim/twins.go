@@ -192,7 +192,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		}
 
 		if err := r.join(twinStep{}); err != nil {
-			return errors.Join(err, r.world.Auditor.Broken())
+			return err
 		}
 	}
 }
@@ -311,12 +311,8 @@ func (r *twinsRun) report() {
 	auditor := r.world.Auditor
 	r.result.VirtualSeconds = auditor.age().Seconds()
 
-	reported := map[string]bool{}
 	for _, v := range auditor.Violations() {
-		if !reported[v.Invariant] {
-			reported[v.Invariant] = true
-			r.result.Violations = append(r.result.Violations, TwinsViolation{v.Invariant, v.Err.Error()})
-		}
+		r.checks.violated(v.Invariant, "%v", v.Err)
 	}
 
 	auditor.mu.Lock()

@@ -29,7 +29,6 @@ const (
 type twinChecks struct {
 	run      *twinsRun
 	holdings map[mirrorKey][]holding // oldest first
-	reported map[string]bool         // by invariant
 
 	mu       sync.Mutex // guards the fields below, which the nodes' goroutines write
 	signed   map[signing]map[prefix]bool
@@ -62,17 +61,16 @@ func newTwinChecks(run *twinsRun) *twinChecks {
 	return &twinChecks{
 		run:      run,
 		holdings: map[mirrorKey][]holding{},
-		reported: map[string]bool{},
 		signed:   map[signing]map[prefix]bool{},
 		received: map[mirrorKey]map[prefix]bool{},
 	}
 }
 
-// violated reports the first violation of an invariant. Each later check would find it again.
+// violated adds the first violation of an invariant to the result. Each later check would find it again.
 func (c *twinChecks) violated(invariant, format string, args ...any) {
-	if !c.reported[invariant] {
-		c.reported[invariant] = true
-		c.run.world.Auditor.violated(invariant, fmt.Errorf(format, args...))
+	result := c.run.result
+	if !slices.ContainsFunc(result.Violations, func(v TwinsViolation) bool { return v.Invariant == invariant }) {
+		result.Violations = append(result.Violations, TwinsViolation{invariant, fmt.Sprintf(format, args...)})
 	}
 }
 
