@@ -15,11 +15,11 @@ const copyTimeMax = time.Minute
 
 // showTwins is the simplest schedule of [RunTwins], as a fault among others: the liars start two copies of their
 // voters, each appends another entry, and all honest regions see first one and then the other.
-func showTwins(f *Fault, w *World, liars []*ByzantineRegion) error {
-	original := &twin{net: w.net}
-	proxy := newTwinProxy(w, original)
+func showTwins(f *Fault, world *World, liars []*ByzantineRegion) error {
+	original := &twin{net: world.net}
+	proxy := newTwinProxy(world, original)
 	for _, liar := range liars {
-		original.voters = append(original.voters, w.Voters(liar.Region)...)
+		original.voters = append(original.voters, world.Voters(liar.Region)...)
 		liar.proxy.Store(proxy)
 	}
 
@@ -39,26 +39,26 @@ func showTwins(f *Fault, w *World, liars []*ByzantineRegion) error {
 	// Only the world's goroutine may sign, so the proofs are made first.
 	proofs := map[*Node][]byte{}
 	for _, agent := range []string{"first-twin", "second-twin"} {
-		copied, err := w.clone(original)
+		copied, err := world.clone(original)
 		if err != nil {
 			return err
 		}
 
 		copies = append(copies, copied)
-		if err := w.startTwin(copied); err != nil {
+		if err := world.startTwin(copied); err != nil {
 			return err
 		}
 		for _, n := range copied.voters {
-			proofs[n] = w.register(n.Region, w.newAgent(agent)).Canonical()
+			proofs[n] = world.register(n.Region, world.newAgent(agent)).Canonical()
 		}
 	}
 
 	// The workload goes on during the lie. The end of the fault waits for it.
-	honest := slices.DeleteFunc(slices.Clone(w.names), w.isByzantine)
+	honest := slices.DeleteFunc(slices.Clone(world.names), world.isByzantine)
 	liars[0].telling.Go(func() {
 		for _, t := range copies {
 			if err := t.seal(proofs, len(liars)); err != nil {
-				w.Auditor.Note("a copy has sealed nothing: %v", err)
+				world.Auditor.Note("a copy has sealed nothing: %v", err)
 				return
 			}
 

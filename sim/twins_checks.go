@@ -254,10 +254,10 @@ func (c *twinChecks) checkMirrorStart(n *Node, region string, signed map[signing
 // checkRetention checks that a voter still has the certified entries that its mirror had, unless they are older than
 // it keeps entries. They may be anywhere on its disk.
 func (c *twinChecks) checkRetention(key mirrorKey) {
-	w := c.run.world
+	world := c.run.world
 	keepDays := int64(c.run.setup.keepDays)
 	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
-		return keepDays > 0 && w.days.Load()-h.day >= keepDays
+		return keepDays > 0 && world.days.Load()-h.day >= keepDays
 	})
 
 	key.holder.readMirror(key.region, func(v *fsm.View) {
@@ -281,7 +281,7 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 	if len(missing) > 0 {
 		lost := missing[0]
 		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
-			key.holder.Name(), lost.first, lost.end.size-1, key.region, w.days.Load()-lost.day)
+			key.holder.Name(), lost.first, lost.end.size-1, key.region, world.days.Load()-lost.day)
 	}
 }
 

@@ -118,16 +118,16 @@ func (r *twinsRun) request(next *federation.Document, success string) error {
 // propose makes the operators of all regions approve a document, and reports whether the honest regions that can be
 // reached have adopted it. If that needs the others, they come back.
 func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool, error) {
-	w := r.world
-	active := w.Fed.Document
-	w.documentsMu.Lock()
-	w.documents[next.Version] = next
-	w.documentsMu.Unlock()
+	world := r.world
+	active := world.Fed.Document
+	world.documentsMu.Lock()
+	world.documents[next.Version] = next
+	world.documentsMu.Unlock()
 
 	approved := map[string]bool{}
 	adopted := func() bool {
-		for _, region := range w.names {
-			leader := w.Leader(region)
+		for _, region := range world.names {
+			leader := world.Leader(region)
 			if !approved[region] && leader != nil && leader.Running().Document().Version == active.Version {
 				approved[region] = r.approve(leader, active, next) == nil
 			}
@@ -144,9 +144,9 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 		return false, nil
 	}
 
-	w.documentsMu.Lock()
-	w.Fed.Document = next
-	w.documentsMu.Unlock()
+	world.documentsMu.Lock()
+	world.Fed.Document = next
+	world.documentsMu.Unlock()
 	return true, nil
 }
 
@@ -248,7 +248,7 @@ func (r *twinsRun) heal(twinStep) error {
 // days lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
 // because anchors carry the true time.
 func (r *twinsRun) days(step twinStep) error {
-	w := r.world
+	world := r.world
 	r.fillTile()
 
 	for range step.numbers[0] {
@@ -259,14 +259,14 @@ func (r *twinsRun) days(step twinStep) error {
 
 		// The auditor needs every entry and root before it is pruned.
 		r.checks.safety()
-		if err := w.Auditor.reexecution.keepUp(); err != nil {
+		if err := world.Auditor.reexecution.keepUp(); err != nil {
 			return err
 		}
 		r.prune(r.honestNodes())
 		r.checks.safety()
 
-		w.days.Add(1)
-		w.leap(24 * time.Hour)
+		world.days.Add(1)
+		world.leap(24 * time.Hour)
 		for _, t := range r.copies[1:] {
 			for _, n := range t.voters {
 				skewClock(&n.machine, 24*time.Hour)

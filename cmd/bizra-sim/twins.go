@@ -173,7 +173,8 @@ func (s *settings) search(cmd *cobra.Command) error {
 
 		if time.Since(lastLine) >= lineInterval {
 			lastLine = time.Now()
-			s.notef(cmd, "%s  %d runs, %d failed", time.Since(began).Round(time.Second), found.Runs, len(found.Failures))
+			elapsed := time.Since(began).Round(time.Second)
+			s.notef(cmd, "%s  %d runs, %d failed", elapsed, found.Runs, len(found.Failures))
 		}
 	}
 

@@ -114,6 +114,9 @@ twins) ## Run 2,000 new generated attacks by Byzantine regions: about an hour of
 	build
 	bin/bizra-sim --scenario twins --seed "$(date +%s)" --runs 2000 "$@"
 	;;
+mutants) ## Disable each safety invariant in turn, and report whether the tests and the generated attacks notice: up to an hour; FLAGS='-only 5 -runs 50' for less
+	"$GO" run ./test/mutants "$@"
+	;;
 repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compare every write to the network; FLAGS='7 8' for other seeds
 	make --no-print-directory build-repeatable
 	[ $# -gt 0 ] || set -- 1 2 3 4 5

@@ -1,0 +1,75 @@
+package main
+
+// mutants returns one mutant for each invariant of docs/design/safety.md, and one for its rule of deletion. If a
+// leader checks in advance what the state machine enforces, both checks are disabled.
+func mutants() []mutant {
+	return []mutant{
+		{
+			name: "1. one chain of documents: the light client adopts any document",
+			edits: []edit{{
+				"fsm/certificate/client.go",
+				"a.CheckStep(c.last, c.wasAlone || vouched)",
+				"a.Parse()",
+			}},
+			tests: []string{"./fsm/certificate"},
+		},
+		{
+			name: "2. trust never goes back: a certificate of a former quorum counts",
+			edits: []edit{{
+				"fsm/certificate/verified.go",
+				"err = checkKeys(point, doc)",
+				"if err = checkKeys(point, doc); errors.Is(err, ErrRetired) { return Verified{point: point, note: served}, nil }",
+			}},
+			tests: []string{"./fsm/certificate"},
+		},
+		{
+			name: "3. one lock: a vote does not become the lock",
+			edits: []edit{{
+				"fsm/attest.go",
+				"lock.extend(HeadOf(next), cmd.Proof)",
+				"(&Lock{Head: lock.Head}).extend(HeadOf(next), cmd.Proof)",
+			}},
+			tests: []string{"./fsm", "-run", "Vote|Lock"},
+		},
+		{
+			name: "4. a lock moves only by a proof: it moves to any longer ledger",
+			edits: []edit{
+				{"fsm/lock.go", "case !next.extends(l.Head, proof):", "case false:"},
+				{"consensus/federation/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
+			},
+			tests: []string{"./fsm", "-run", "Vote|Lock"},
+		},
+		{
+			name:  "5. only people restart a lock: a new generation begins without one",
+			edits: []edit{{"fsm/lock.go", "kept = KeptHead(now.Keeps)", "kept = TreeHead{}"}},
+			tests: []string{"./fsm", "-run", "Vote|Lock"},
+		},
+		{
+			name: "6. hand over before voting: the reported locks are ignored",
+			edits: []edit{{
+				"consensus/federation/amend/locks.go",
+				"move, ok := l.selectLock(h, origin, lock)",
+				"move, ok := fsm.LockMove{To: lock}, true",
+			}},
+			tests: []string{"./consensus/federation/amend"},
+		},
+		{
+			name: "7. a mirror is a cache: a snapshot is not compared with the lock",
+			edits: []edit{{
+				"consensus/follow/syncbounds.go",
+				"if f.cfg.lock != nil {",
+				"if false {",
+			}},
+			tests: []string{"./consensus/follow", "./sim", "-run", "Lock|Snapshot|Away"},
+		},
+		{
+			name: "deletion: the node's own retention period is ignored",
+			edits: []edit{{
+				"node/retention/deletable.go",
+				"return min(before, store.size)",
+				"return store.size",
+			}},
+			tests: []string{"./node/retention"},
+		},
+	}
+}
