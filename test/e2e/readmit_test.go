@@ -64,8 +64,8 @@ func TestInventedEntriesAreNotReadmitted(t *testing.T) {
 	agent := d.Agent("planner", &workload.Record{}, liar)
 
 	liar.Stop()
-	if err := os.CopyFS(liar.Home+"-old", os.DirFS(liar.Home)); err != nil {
-		t.Fatal(err)
+	if _, said, code := Run(t, "", "cp", "-a", liar.Home, liar.Home+"-old"); code != 0 {
+		t.Fatal(said)
 	}
 	liar.Start("--join", f[0].Voters[0].Ready.Address)
 	liar.AwaitReady()
