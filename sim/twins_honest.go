@@ -161,7 +161,9 @@ func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
 	for _, n := range r.world.All() {
 		up := n.Running()
 		_, stays := document.Region(n.Region)
-		if up == nil || !n.Votes || !n.honest() || !stays || r.isCut[n.Region] {
+		reachable := up != nil && !r.isCut[n.Region]
+		mustAdopt := n.Votes && n.honest() && stays
+		if !reachable || !mustAdopt {
 			continue
 		}
 

@@ -279,7 +279,7 @@ func (g *gateway) receive(ex *exchange) {
 	case !ex.token.SharedStorage && ex.usesStorage(ex.request):
 		ex.refuse(http.StatusForbidden, "the request uses files, responses or conversations that a backend stores, "+
 			"and all tokens share those: send the content itself, "+
-			"or use a token from `bizra token create --role models --shared-storage`")
+			"or use a token that was created with --shared-storage")
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
 		connlimit.Busy(ex.r)
