@@ -62,6 +62,7 @@ func (n *Node) startMirrors() {
 		Connected:   n.connected,
 		Own:         n.state,
 		OwnRegion:   n.home.Identity.Region,
+		AwaitOwn:    n.awaitRegion,
 		Vouchers:    n.mirrorQueries().Vouchers,
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
@@ -84,7 +85,19 @@ func (n *Node) startMirrors() {
 
 // mirrorQueries returns the service by which voters use each other's mirrors. It needs the node's host.
 func (n *Node) mirrorQueries() *mirrorquery.Service {
-	return &mirrorquery.Service{Host: n.host, Voters: n.allVoters, Read: n.readLedger, CosignKey: n.cosignKey}
+	return &mirrorquery.Service{
+		Host:      n.host,
+		Region:    n.home.Identity.Region,
+		Voters:    n.allVoters,
+		Read:      n.readLedger,
+		CosignKey: n.cosignKey,
+	}
+}
+
+// awaitRegion waits until this voter has applied all that its region has acknowledged.
+func (n *Node) awaitRegion(ctx context.Context) error {
+	_, err := n.reads.CatchUp(ctx)
+	return err
 }
 
 // allVoters returns the other voters of the federation, with the regions that list them.

@@ -84,6 +84,8 @@ type Config struct {
 	bound func(*fsm.View) (fsm.TreeHead, error)
 	// inform tells the light client of state sync what else the node knows. It may be nil.
 	inform func(context.Context, *certificate.Client) error
+	// awaitOwn is [MirrorsConfig.AwaitOwn]. It may be nil.
+	awaitOwn func(context.Context) error
 	// afterFrame may change the replica between two frames. It may be nil.
 	afterFrame func(sealedSize int64) error
 	// once makes Run return nil when a peer has no more entries, and blame nobody.

@@ -267,6 +267,7 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		lock:        c.lock,
 		bound:       c.bound,
 		inform:      c.inform,
+		awaitOwn:    c.set.cfg.AwaitOwn,
 		afterFrame:  c.certifier(replica),
 		Peers:       c.peers,
 		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },

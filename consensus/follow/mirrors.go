@@ -117,6 +117,8 @@ type MirrorsConfig struct {
 	// Own is the state of this node's region, OwnRegion. It has the region's votes.
 	Own       fsm.ViewOpener
 	OwnRegion string
+	// AwaitOwn waits until Own has all that the region has acknowledged. It may be nil.
+	AwaitOwn func(context.Context) error
 	// Vouchers asks other voters to sign a checkpoint; see [certificate.Client.ForVote]. It may be nil.
 	Vouchers func(ctx context.Context, point *checkpoint.Checkpoint) []federation.Endorsement
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different

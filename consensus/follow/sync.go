@@ -112,6 +112,10 @@ func (a *syncAttempt) run(ctx context.Context) (err error) {
 		return err
 	}
 
+	// The lock may have moved during the import.
+	if a.bound, err = a.follower.bounds(); err != nil {
+		return err
+	}
 	err = a.approve(a.follower.at.size, a.bound)
 
 	// The import began under another lock, and has too few hashes for this one.

@@ -29,9 +29,13 @@ func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, err
 	return client, cfg.inform(ctx, client)
 }
 
-// inform tells the light client of a mirror about the documents in all mirrors, and about this region's last vote.
+// inform tells the light client of a mirror about the documents in all ledgers, and about this region's last vote.
 func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
+	if err := fsm.WithView(cfg.Own, client.FollowLedger); err != nil {
+		return err
+	}
+
 	for _, region := range cfg.Regions {
 		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
 		_ = c.set.Of(region).Read(client.FollowLedger)
@@ -58,6 +62,13 @@ func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 // verifyAgain verifies the certificate of a finished import. An import can take days and survives restarts, so the node
 // may have learned since its beginning that the keys were retired.
 func (a *syncAttempt) verifyAgain(ctx context.Context) error {
+	// A voter that was offline trusts keys that its region may have retired long ago.
+	if await := a.follower.cfg.awaitOwn; await != nil {
+		if err := await(ctx); err != nil {
+			return fmt.Errorf("ask this region for its latest federation document: %w", err)
+		}
+	}
+
 	client, err := a.lightClient(ctx)
 	if err != nil {
 		return err

@@ -1,5 +1,5 @@
 // Package mirrorquery lets a voter ask other voters about a ledger that its own mirror lacks. It has two queries: a
-// consistency proof, for a readmission, and a signature for a certified state, for a snapshot whose signers have since
+// consistency proof, for a readmission, and a signature for a state, for a snapshot whose signers have since
 // changed their keys.
 //
 // No peer is trusted: a proof verifies itself, and the light client counts the signatures. The package transfers no
@@ -50,7 +50,8 @@ type response struct {
 
 // Service answers the queries of other voters, and sends those of this one. It is safe for concurrent use.
 type Service struct {
-	Host host.Host
+	Host   host.Host
+	Region string // of this voter
 	// Voters returns the other voters of the federation, with the regions that list them.
 	Voters func() map[peer.ID][]string
 	// Read calls read with this node's state or its mirror of a region.
@@ -92,29 +93,15 @@ func (s *Service) answer(req *request) (*response, error) {
 	return res, err
 }
 
-var errNotCertified = errors.New("the ledger has no such seal under a certificate")
+var errUnknownState = errors.New("this node cannot tell that the checkpoint has the correct state")
 
-// vouch signs a checkpoint if this node has the same seal, and a certificate that covers it.
+// vouch signs a checkpoint whose state this region stands behind.
 func (s *Service) vouch(body []byte) ([]byte, error) {
 	point, err := checkpoint.ParseBody(body)
 	if err != nil {
 		return nil, err
 	}
-
-	err = s.Read(point.Region(), func(v *fsm.View) error {
-		number, err1 := v.SealFrom(point.Size)
-		certified, err2 := v.Certified()
-		if err := errors.Join(err1, err2); err != nil || number >= certified {
-			return errors.Join(errNotCertified, err)
-		}
-
-		seal, err := v.SealAt(number)
-		if err != nil || *seal.Checkpoint() != *point {
-			return errors.Join(errNotCertified, err)
-		}
-		return nil
-	})
-	if err != nil {
+	if err := s.checkState(point); err != nil {
 		return nil, err
 	}
 
@@ -124,6 +111,55 @@ func (s *Service) vouch(body []byte) ([]byte, error) {
 	}
 	signature, err := key.Sign(certificate.VoucherText(point))
 	return signature[:], err
+}
+
+// checkState returns nil if this region has sealed a checkpoint or voted for it, or if this voter's mirror has it.
+func (s *Service) checkState(point *checkpoint.Checkpoint) error {
+	origin := point.Region()
+	if origin == s.Region {
+		return s.Read(origin, func(own *fsm.View) error { return checkSeal(own, point) })
+	}
+
+	var lock *fsm.Lock
+	err := s.Read(s.Region, func(own *fsm.View) (err error) {
+		lock, err = own.Lock(origin)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	// The votes are in Raft, so they outlive a mirror.
+	for _, signed := range lock.Votes {
+		if vote, err := fsm.UnverifiedCheckpoint(signed); err == nil && *vote == *point {
+			return nil
+		}
+	}
+
+	lastVote, err := lock.LastVote()
+	if err != nil {
+		return err
+	}
+
+	// A mirror belongs to one voter, which may have been shown another ledger than its region. It speaks for the
+	// region only if it has computed what the region voted for.
+	return s.Read(origin, func(mirror *fsm.View) error {
+		return errors.Join(checkSeal(mirror, point), checkSeal(mirror, lastVote))
+	})
+}
+
+// checkSeal returns nil if a ledger has a seal with this checkpoint.
+func checkSeal(v *fsm.View, point *checkpoint.Checkpoint) error {
+	number, err := v.SealCovering(point.Size)
+	if err != nil || number == v.Seals() {
+		return errors.Join(errUnknownState, err)
+	}
+
+	seal, err := v.SealAt(number)
+	if err != nil || *seal.Checkpoint() != *point {
+		return errors.Join(errUnknownState, err)
+	}
+	return nil
 }
 
 // Proof returns a verified consistency proof between two tree heads of an origin, from any voter that has both.
@@ -138,9 +174,9 @@ func (s *Service) Proof(ctx context.Context, origin string, a, b fsm.TreeHead) (
 	return proof, found
 }
 
-// Vouchers returns the signatures that voters offer for a checkpoint. They are not verified.
+// Vouchers returns the signatures that voters offer for a checkpoint, including this one. They are not verified.
 func (s *Service) Vouchers(ctx context.Context, point *checkpoint.Checkpoint) (vouchers []federation.Endorsement) {
-	s.askAll(ctx, &request{Checkpoint: point.Body()}, func(regions []string, res *response) bool {
+	take := func(regions []string, res *response) bool {
 		if len(res.Signature) != ed25519.SignatureSize {
 			return false
 		}
@@ -150,7 +186,14 @@ func (s *Service) Vouchers(ctx context.Context, point *checkpoint.Checkpoint) (v
 			vouchers = append(vouchers, federation.Endorsement{Region: region, Signature: signature})
 		}
 		return false
-	})
+	}
+
+	req := &request{Checkpoint: point.Body()}
+	if own, err := s.answer(req); err == nil {
+		take([]string{s.Region}, own)
+	}
+
+	s.askAll(ctx, req, take)
 	return vouchers
 }
 
