@@ -82,13 +82,17 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		return opts.confirmCheckpoint(cmd, region, origin, checkpoint)
 	}
 
+	lock := cmp.Or(origin.Lock, "none")
+	if origin.Pending {
+		lock += " (pending: this region has not taken over the locks of the others)"
+	}
+
 	certificate := "none known"
 	if origin.Certificate != "" {
 		certificate = fmt.Sprintf("%s (under version %d of the federation document)",
 			origin.Certificate, origin.CertificateVersion)
 	}
-	return showf(cmd, origin, "region       %s\nlock         %s\ncertificate  %s\n",
-		origin.Region, cmp.Or(origin.Lock, "none"), certificate)
+	return showf(cmd, origin, "region       %s\nlock         %s\ncertificate  %s\n", origin.Region, lock, certificate)
 }
 
 // confirmCheckpoint asks the user, and then submits region.confirm.

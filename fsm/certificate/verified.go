@@ -84,8 +84,8 @@ type pendingVote struct {
 // AskVouchers returns signatures of [VoucherText] from other regions. They need not be valid.
 type AskVouchers func(*checkpoint.Checkpoint) []federation.Endorsement
 
-// VoucherText returns what a region signs with its cosign key to say that it has computed or verified a checkpoint,
-// and knows it to be certified. Unlike a cosignature, a voucher never counts toward a certificate.
+// VoucherText returns what a region signs with its cosign key to say that a checkpoint has the correct state for its
+// entries. That does not say that they are certified, and a voucher never counts toward a certificate.
 func VoucherText(point *checkpoint.Checkpoint) []byte {
 	return append([]byte("bizra-voucher/v1\n"), point.Body()...)
 }
@@ -97,6 +97,8 @@ func VoucherText(point *checkpoint.Checkpoint) []byte {
 // snapshot. So until the region has voted under the present keys, [Client.Verify] also accepts an earlier certificate
 // if more regions stand behind it than may lie. Only present keys count, as always: a region has either signed the
 // certificate with its present key, or vouches for it now. vouchers is called only if the signatures are too few.
+//
+// That proves the snapshot's state, but not that a quorum has signed it. Such a note must not be shown as a certificate.
 func (c *Client) ForVote(region string, lastVote int64, vouchers AskVouchers) {
 	c.voter = pendingVote{region: region, lastVote: lastVote, vouchers: vouchers}
 }

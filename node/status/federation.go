@@ -526,14 +526,10 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			status.Unproven = st.Blame.Code == follow.RefusedUnproven
 		}
 
-		// After a restart, only the mirror has a certificate of a region that is down. A closed mirror shows none.
-		_ = c.Of(st.Region).Read(func(v *fsm.View) error {
-			seal, _, err := v.NewestCertificate()
-			if seal != nil {
-				setCertificate(&status, seal.Checkpoint())
-			}
-			return err
-		})
+		// After a restart, only the mirror has a certificate of a region that is down.
+		if rp.Certificates.Checkpoint(st.Region) == nil {
+			rp.addMirrorCertificate(&status, c.Of(st.Region))
+		}
 
 		switch {
 		case st.Paused != "":
@@ -552,6 +548,20 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 	}
 
 	return list
+}
+
+// addMirrorCertificate adds the latest certificate in a mirror, if the light client accepts it. A mirror may have
+// started from a snapshot that no quorum has signed; see [certificate.Client.ForVote]. A closed mirror adds nothing.
+func (rp *Reporter) addMirrorCertificate(status *wire.RegionStatus, mirror *follow.Mirror) {
+	var note []byte
+	_ = mirror.Read(func(v *fsm.View) (err error) {
+		_, note, err = v.NewestCertificate()
+		return err
+	})
+
+	if verified, err := certificate.NewClient(rp.Roster.Document()).Verify(note); err == nil {
+		setCertificate(status, new(verified.Checkpoint()))
+	}
 }
 
 // printableMillisMax is the end of the year 9999, and so of RFC 3339. Clients could not read a status with a later time

@@ -80,7 +80,7 @@ func (m Mirror) losses(keeps int64) []string {
 	if lost <= 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("may change or drop %s, of which %d are attested",
+	return []string{fmt.Sprintf("may change or drop %s, of which at least %d are attested",
 		format.Count(lost, "known entry", "known entries"), max(0, m.Certified-keeps))}
 }
 

@@ -16,12 +16,12 @@ func TestRegionChanges(t *testing.T) {
 	}
 	for want, next := range map[string]federation.Region{
 		"eu: gets new keys": {CosignKey: federation.Key{1}},
-		"eu: returns with new keys and a new ledger; may change or drop 90 known entries, of which 85 are attested": {Generation: 2},
+		"eu: returns with new keys and a new ledger; may change or drop 90 known entries, of which at least 85 are attested": {Generation: 2},
 		"eu: returns with new keys and the first 90 entries of its ledger": {
 			Generation: 2,
 			Keeps:      federation.Kept{Entries: 90},
 		},
-		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which 15 are attested": {
+		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which at least 15 are attested": {
 			Generation: 2, Keeps: federation.Kept{Entries: 70},
 		},
 	} {
