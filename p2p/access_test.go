@@ -74,7 +74,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		elapse(2 * time.Minute)
 
 		// This list is not derived from Rules, so that the test notices changes of the rules.
-		const all = "raft submit http entries join status keys read gossip certificates patterns anchors"
+		const all = "raft submit http entries join status keys read gossip certificates patterns anchors mirror"
 		expect := map[string]struct {
 			role   Role
 			allow  string
@@ -92,8 +92,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
 			"member, invitation expired":     {Stranger, "join", ErrStranger},
-			"listed voter of another region": {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
-			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
+			"listed voter of another region": {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
+			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
 			"registered agent":               {Client, "join submit http", ErrClient},
 			"unknown key":                    {Stranger, "join", ErrStranger},
 		}
@@ -112,15 +112,16 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				proto := rule.Protocol
 				asked++
 				short := strings.Split(string(proto), "/")[2]
+				reason := want.reason
 				if proto == ProtocolAttest && want.role >= Member {
-					want.reason = ErrOwnRegion
+					reason = ErrOwnRegion
 				}
 
 				err := a.Allow(id, proto)
 				if allowed := strings.Contains(want.allow+" found", short); allowed != (err == nil) {
 					t.Errorf("%s speaking %s: %v, want allowed = %v", name, short, err, allowed)
-				} else if err != nil && (!errors.Is(err, ErrRefused) || !errors.Is(err, want.reason)) {
-					t.Errorf("%s speaking %s: %v, want the reason %v", name, short, err, want.reason)
+				} else if err != nil && (!errors.Is(err, ErrRefused) || !errors.Is(err, reason)) {
+					t.Errorf("%s speaking %s: %v, want the reason %v", name, short, err, reason)
 				}
 			}
 
@@ -129,8 +130,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			}
 		}
 
-		if asked != 10*14 {
-			t.Errorf("asked %d combinations, want 140", asked)
+		if asked != 10*15 {
+			t.Errorf("asked %d combinations, want 150", asked)
 		}
 	})
 }

@@ -209,8 +209,8 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	if found := certificate.VerifyBundle(bundle, v.Document); !found.Valid() {
 		t.Errorf("the first document does not verify a bundle: %+v", found)
 	}
-	if version := v.joinLaptop().Document.Version; version != next.Document.Version {
-		t.Errorf("a new laptop has document %d, want %d", version, next.Document.Version)
+	if version := v.joinLaptop().Finder.Document().Version; version != next.Document.Version {
+		t.Errorf("a new laptop finds document %d, want %d", version, next.Document.Version)
 	}
 }
 
