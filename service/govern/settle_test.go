@@ -79,7 +79,7 @@ var refusals = []refusal{
 	{code: pci.RejectBudgetExceeded, reasons: "budget-none budget-exceeded unlicensed", entry: true, alone: isRecorded},
 	{
 		code:    pci.RejectInvariantFailed,
-		reasons: "step-not-allowed recovery-needs-reason too-many-tips",
+		reasons: "step-not-allowed recovery-needs-reason too-many-tips too-many-lasting-records",
 		entry:   true,
 		alone:   isRecorded,
 	},
