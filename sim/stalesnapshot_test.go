@@ -52,19 +52,29 @@ func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 }
 
 // Region c is away for a week, and d lies: it votes on documents, but withholds its cosignatures. It asks for new keys,
-// and so does b. Then c returns, and d stops. From then on there is only one fault.
+// and so does b. Then c returns, and d stops. From then on there is only one fault, even if b has lost its mirror.
 func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
-		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		noError(t, w.Nodes("c")[0].Stop())
-		w.outliveATile(t, 6)
-		w.MakeByzantine("d").silent.Store(true)
-		w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "d") })
-		w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "b") })
-		noError(t, w.Nodes("d")[0].Stop())
-		noError(t, start(w.Nodes("c")))
-		w.wantCertificate(t, "a")
-		w.wantCertificate(t, "b")
-		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
-	})
+	for name, losesMirror := range map[string]bool{"b has its mirror": false, "b has only its votes": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+				noError(t, w.Nodes("c")[0].Stop())
+				w.outliveATile(t, 6)
+
+				w.MakeByzantine("d").silent.Store(true)
+				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "d") })
+				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "b") })
+
+				noError(t, w.Nodes("d")[0].Stop())
+				if losesMirror {
+					noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+				}
+				noError(t, start(w.Nodes("c")))
+
+				w.wantCertificate(t, "a")
+				w.wantCertificate(t, "b")
+				w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
+			})
+		})
+	}
 }

@@ -70,14 +70,18 @@ func RunTwins(schedule Schedule, logger *slog.Logger) (*TwinsResult, error) {
 	}
 
 	result := &TwinsResult{Schedule: schedule.String(), Violations: []TwinsViolation{}}
-	err = Run(func() error {
+	err = runTwinSteps(dir, setup, steps, result, logger)
+	return result, errors.Join(err, os.RemoveAll(dir))
+}
+
+func runTwinSteps(dir string, setup twinSetup, steps []twinStep, result *TwinsResult, logger *slog.Logger) error {
+	return Run(func() error {
 		run := &twinsRun{setup: setup, result: result, reached: map[string]bool{}, isCut: map[string]bool{}}
 		run.checks = newTwinChecks(run)
 		run.ctx, run.cancel = context.WithCancel(context.Background())
 		err := run.play(dir, logger, steps)
 		return errors.Join(err, run.close())
 	})
-	return result, errors.Join(err, os.RemoveAll(dir))
 }
 
 // twinsRun runs a schedule. Only the world's goroutine uses it, except where a field says otherwise.

@@ -1,0 +1,214 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// moves are steps that only one test needs. A schedule names them with a leading @.
+type moves map[string]func(*twinsRun) error
+
+// runWithMoves runs a schedule that begins with some regions. Its words for the setup must stand first.
+func runWithMoves(t *testing.T, regions int, line string, extra moves) {
+	t.Helper()
+	words := strings.Fields(line)
+	var plain Schedule
+	for _, word := range words {
+		if extra[word] != nil {
+			word = "wait:0"
+		}
+		plain = append(plain, word)
+	}
+
+	setup, steps, err := plain.parse()
+	noError(t, err)
+	setup.regions = regions
+	for i, word := range words[len(words)-len(steps):] {
+		if move := extra[word]; move != nil {
+			steps[i] = twinStep{word: word, run: func(r *twinsRun, _ twinStep) error { return move(r) }}
+		}
+	}
+
+	result := &TwinsResult{}
+	err = runTwinSteps(t.TempDir(), setup, steps, result, nil)
+	t.Logf("\n%s", strings.Join(result.Steps, "\n"))
+	noError(t, err)
+
+	for _, v := range result.Violations {
+		t.Errorf("violated: %s: %s", v.Invariant, v.What)
+	}
+	if len(result.Steps) < len(steps) {
+		t.Errorf("the schedule ended after %d of %d steps", len(result.Steps), len(steps))
+	}
+}
+
+// statusOfA returns what a node reports about region a.
+func statusOfA(n *Node) wire.RegionStatus {
+	status, _ := n.Running().Status()
+	for _, region := range status.Regions {
+		if region.Region == "a" {
+			return region
+		}
+	}
+	return wire.RegionStatus{}
+}
+
+// loseMirrorOfA restarts a node without its mirror of region a.
+func loseMirrorOfA(ctx context.Context, n *Node) error {
+	err := n.Stop()
+	maps.DeleteFunc(n.disk.states, func(identity string, _ *store.Memory) bool {
+		return strings.Contains(identity, "a.mirror")
+	})
+
+	directories, _ := filepath.Glob(filepath.Join(n.dir, "*", "a.mirror*"))
+	for _, dir := range directories {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	return errors.Join(err, n.Start(ctx))
+}
+
+// Only a lies. Its ledger is certified by a, c and d. It gets b's vote for a longer fork, and serves that fork as a
+// snapshot with these two signatures. Operators confirm what nodes report as certified, so no node may report the fork.
+func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
+	for victim, change := range map[string]string{
+		"e": "fresh:1 join catchup serve:1:e",
+		"b": "rekey:c @lose catchup serve:1:b",
+	} {
+		t.Run(victim, func(t *testing.T) {
+			var fork fsm.TreeHead
+			line := "founders:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
+				" wait:60 @check"
+
+			runWithMoves(t, 4, line, moves{
+				"@forge": func(r *twinsRun) (err error) {
+					fork, err = snapshotWithVoteOfB(r, r.copies[1])
+					return err
+				},
+				"@lose": func(r *twinsRun) error {
+					b := r.world.Voters("b")[0]
+					r.checks.crashes(b)
+					return loseMirrorOfA(r.ctx, b)
+				},
+				"@check": func(r *twinsRun) error {
+					status := statusOfA(r.world.Leader(victim))
+					if status.Size < fork.Size {
+						t.Errorf("the mirror has %d entries, want the snapshot with %d", status.Size, fork.Size)
+					}
+					if status.Certificate == fork.String() {
+						t.Errorf("region %s reports the fork %s as certified", victim, fork)
+					}
+					return nil
+				},
+			})
+		})
+	}
+}
+
+// snapshotWithVoteOfB makes a copy of region a write a snapshot at its last seal, which only b has cosigned.
+func snapshotWithVoteOfB(r *twinsRun, fork *twin) (head fsm.TreeHead, err error) {
+	liar := fork.voters[0]
+	var seal *fsm.Seal
+	err = liar.read(func(v *fsm.View) (err error) {
+		seal, err = v.LastSeal()
+		return err
+	})
+	if err != nil {
+		return head, err
+	}
+
+	point := seal.Checkpoint()
+	head = fsm.HeadOf(point)
+	if statusOfA(r.world.Leader("b")).Lock != head.String() {
+		return head, errors.New("b has not voted for the fork")
+	}
+
+	// The liar has received this cosignature. Signing it again is simpler than reading it from the network.
+	note, err1 := checkpoint.Sign(point, r.world.Fed.LogKeys["a"])
+	line, err2 := certificate.Cosign(point.Body(), "b", r.world.Fed.Cosign["b"], time.Now().Unix())
+	err3 := fork.stop()
+	err4 := appendCommands(fork.voters, [][]byte{fsm.EncodeCertify(seal.Number, append(note, line...))})
+
+	// Without a snapshot, the node writes one when it prunes.
+	err5 := filepath.WalkDir(liar.dir, func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, ".snapshots") {
+			return err
+		}
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+		return fs.SkipDir
+	})
+	r.startCopy(fork)
+	r.sleep(3 * time.Second)
+	liar.Running().Prune(r.ctx)
+	return head, errors.Join(err1, err2, err3, err4, err5)
+}
+
+// Only the founder lies, and only once there are four regions. One of b's voters has been down since b joined, and
+// still trusts version 2, under which the founder's word is enough. It must not import the founder's invented snapshot,
+// or vouch for it when region e joins.
+func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
+	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join join write:0:1 " +
+		"@start wait:60 @check @reconnect show:0:b wait:30 catchup fresh:1 join catchup wait:60 @check"
+
+	var stale *Node
+	runWithMoves(t, 1, line, moves{
+		"@admit": func(r *twinsRun) error {
+			r.proxy.connect("b", nil, nil)
+			next := r.world.Fed.Document.Next()
+			next.Regions = append(next.Regions, r.world.newcomer("b"))
+			if _, err := r.propose(next, 5*time.Second); err != nil {
+				return err
+			}
+
+			r.world.Fed.Document = next
+			return r.world.startRegion(r.ctx, "b")
+		},
+		"@stop": func(r *twinsRun) error {
+			for _, n := range r.world.Voters("b") {
+				if n != r.world.Leader("b") {
+					stale = n
+				}
+			}
+			return stale.Stop()
+		},
+		"@start": func(r *twinsRun) error { // it reaches only the liar's fork
+			r.world.partition("stale", func(from, to *Node) bool {
+				return (from == stale || to == stale) && !r.lies(from.Region) && !r.lies(to.Region)
+			})
+			r.proxy.setGreeter(r.copies[1])
+			r.proxy.connect("b", r.copies[1], nil)
+			return stale.Start(r.ctx)
+		},
+		"@reconnect": func(r *twinsRun) error {
+			r.world.partition("stale", nil)
+			r.proxy.setGreeter(r.copies[0])
+			return nil
+		},
+		"@check": func(r *twinsRun) error {
+			for _, n := range r.honestNodes() {
+				if n != stale && n.Region != "e" {
+					continue
+				}
+				if size := statusOfA(n).Size; size >= ledger.TileWidth { // only the fork is that long
+					t.Errorf("%s has imported %d invented entries", n.Name(), size)
+				}
+			}
+			return nil
+		},
+	})
+}
