@@ -392,7 +392,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		Regions:      r.node.Document.Regions[:0],
 	}
 
-	r.fails(cfg, audit.ErrNotValid, "your federation document")
+	r.fails(cfg, audit.ErrNotValid, "made under another federation document")
 	for path, text := range r.files() {
 		if was, there := before[path]; there && !bytes.Equal(text, was) {
 			t.Errorf("%s was changed", path)
