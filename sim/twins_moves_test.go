@@ -162,7 +162,7 @@ func snapshotWithVoteOfB(r *twinsRun, fork *twin) (head fsm.TreeHead, err error)
 // still trusts version 2, under which the founder's word is enough. It must not import the founder's invented snapshot,
 // or vouch for it when region e joins.
 func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
-	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join join write:0:1 " +
+	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join wait:0 join write:0:1 " +
 		"@start wait:60 @check @reconnect show:0:b wait:30 catchup fresh:1 join catchup wait:60 @check"
 
 	var stale *Node

@@ -135,7 +135,10 @@ func (d *scheduleDraw) anyKey() string {
 // moves returns the kinds of moves. One that is listed twice is twice as likely.
 func (d *scheduleDraw) moves() []func() {
 	serve := func() { d.add("serve:%d:%s", d.anyCopy(), d.audience()) }
-	swap := func() { d.add("serve:%d:all serve:%d:all", d.anyCopy(), d.anyCopy()) }
+	swap := func() {
+		d.add("serve:%d:all", d.anyCopy())
+		d.add("serve:%d:all", d.anyCopy())
+	}
 	show := func() { d.add("show:%d:%s", d.anyCopy(), d.audience()) }
 	write := func() { d.add("write:%d:2", d.anyCopy()) }
 	restart := func() { d.add("restart:%s:%d", d.anyHonest(), d.IntN(d.nodes)) }

@@ -21,7 +21,7 @@ func TestKeptSchedules(t *testing.T) {
 		{"a ledger begins again", "founders:4 write:0:2 fork:0 write:1:1 age:1 show:1:all", "alarm: refuses"},
 		{"the founder certifies a snapshot alone", "twin:0 write:1:1 twin:0 write:2:1 fork:0 age:3 catchup fresh:3 serve:1:all serve:2:all wait:15", "a copy pruned"},
 		{"a new region gets that snapshot", "fork:0 age:1 catchup fresh:1 join wait:15", "a copy pruned"},
-		{"a region loses its mirror after a vote", "founders:4 twin:0 twin:0 write:1:1 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
+		{"a region loses its mirror after a vote", "founders:4 twin:0 write:1:1 twin:0 write:2:2 show:1:b hide:b restart:b:0 show:2:b", "alarm: refuses"},
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a liar was readmitted"},
 		{"a clock runs ahead", "founders:4 age:0", "a copy pruned"},
 		{"invented voters take all streams", "founders:4 members:2 invent:20 hide:all occupy:c restart:c:2 restart:b:0", "a liar invented voters"},

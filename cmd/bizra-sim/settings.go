@@ -52,9 +52,7 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement, workload and faults")
 	f.IntVar(&s.runs, "runs", 1, "number of runs with consecutive seeds, to show how much the figures vary")
 	f.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or a YAML file")
-	f.StringVar(&s.schedule, "schedule", "", "with --scenario twins, run these `words` instead of a random schedule")
-	f.DurationVar(&s.searchFor, "for", 0, "with --scenario twins, run consecutive seeds for this long")
-	f.BoolVar(&s.shrink, "shrink", true, "with --scenario twins, shrink the first failing schedule of each kind")
+	s.twinsFlags(cmd)
 	f.StringVar(&s.share, "share", "", "run only share `I/N` of a tree's leaves; I is 0 to N-1")
 	f.StringVar(&s.out, "out", "", "write the certificates of the share to this `directory`")
 	f.StringVar(&s.replay, "replay", "", "replay the shares in this `directory` into the parents of a tree")
@@ -69,6 +67,13 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f.StringVar(&s.profile, "profile", "", "write CPU, heap and goroutine profiles to files with this `prefix`")
 	f.StringVar(&s.trace, "trace", "", "list every write to the network in this `file`")
 	f.DurationVar(&s.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
+}
+
+func (s *settings) twinsFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&s.schedule, "schedule", "", "with --scenario twins, run these `words` instead of a random schedule")
+	f.DurationVar(&s.searchFor, "for", 0, "with --scenario twins, run consecutive seeds for this long")
+	f.BoolVar(&s.shrink, "shrink", true, "with --scenario twins, shrink the first failing schedule of each kind")
 }
 
 // check validates the flags and sets defaults that depend on other flags.

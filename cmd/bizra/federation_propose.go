@@ -327,7 +327,9 @@ func writeFederationStatus(
 	}
 }
 
-func writeProposal(w io.Writer, p *client.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror) {
+func writeProposal(
+	w io.Writer, p *client.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
+) {
 	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
 	if next != nil {
 		for _, line := range operate.RegionChanges(was, next, mirrored) {

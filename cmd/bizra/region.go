@@ -117,7 +117,8 @@ The new keys are in the voter's home. The document says which entries the region
 with their mirrors. An operator of another region proposes the document, and the others approve it.
 
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
-		Example: `  bizra region readmit --data-dir /var/lib/bizra --node unix:///var/lib/bizra/api.sock --out readmit-eu.json
+		Example: `  bizra region readmit --data-dir /var/lib/bizra --node unix:///var/lib/bizra/api.sock \
+    --out readmit-eu.json
   bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
 		RunE: opts.run,
 	}

@@ -115,7 +115,8 @@ func (opts *regionLockOptions) confirmCheckpoint(
 	}
 
 	if needed := origin.Unproven || origin.Pending || origin.Refusal != ""; !needed {
-		note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.", origin.Region)
+		note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.",
+			origin.Region)
 	}
 	if checkpoint.Size <= lock.Size && checkpoint != lock {
 		note(cmd, "WARNING: the checkpoint does not extend the present lock on %d entries. "+

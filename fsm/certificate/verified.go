@@ -98,7 +98,7 @@ func VoucherText(point *checkpoint.Checkpoint) []byte {
 // if more regions stand behind it than may lie. Only present keys count, as always: a region has either signed the
 // certificate with its present key, or vouches for it now. vouchers is called only if the signatures are too few.
 //
-// That proves the snapshot's state, but not that a quorum has signed it. Such a note must not be shown as a certificate.
+// That proves the snapshot's state, but not that a quorum has signed it. Never report that note as a certificate.
 func (c *Client) ForVote(region string, lastVote int64, vouchers AskVouchers) {
 	c.voter = pendingVote{region: region, lastVote: lastVote, vouchers: vouchers}
 }

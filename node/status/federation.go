@@ -497,13 +497,13 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 
 // Regions returns the status of the mirrors of other regions.
 func (rp *Reporter) Regions() []wire.RegionStatus {
-	c := rp.Mirrors()
-	if c == nil {
+	mirrors := rp.Mirrors()
+	if mirrors == nil {
 		return nil
 	}
 
 	var list []wire.RegionStatus
-	for _, st := range c.Status() {
+	for _, st := range mirrors.Status() {
 		standsBy := st.Standby && st.Open
 		status := wire.RegionStatus{
 			Region:     st.Region,
@@ -528,7 +528,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 
 		// After a restart, only the mirror has a certificate of a region that is down.
 		if rp.Certificates.Checkpoint(st.Region) == nil {
-			rp.addMirrorCertificate(&status, c.Of(st.Region))
+			rp.addMirrorCertificate(&status, mirrors.Of(st.Region))
 		}
 
 		switch {
