@@ -34,6 +34,12 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 				w.wantCertificate(t, "a")
 			}
 		}
+
+		// So far a, b and c were a quorum, so d may still be importing the snapshot.
+		noError(t, w.Nodes("b")[0].Stop())
+		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
+		noError(t, start(w.Nodes("b")))
+
 		w.wantAllPrunedWithoutAlarm(t)
 	})
 }

@@ -137,6 +137,7 @@ type Follower struct {
 	edgesTried     map[peer.ID]int // see [syncAttempt.fetchEdge]
 	snapshotFailed bool            // a snapshot was invalid, so entries are welcome even if they will be pruned
 	untrusted      error           // why the light client last refused a snapshot
+	retiredSince   time.Time       // when the first snapshot with a retired certificate was refused
 
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -33,6 +34,7 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	unfit := errors.Is(err, errOutdated) || errors.Is(err, errNoRoom)
 	if !unfit && !errors.Is(err, snapshot.ErrInvalid) {
 		a.follower.snapshotFrom = p
+		a.follower.retiredSince = time.Time{}
 		a.follower.history.retract(p, snapshotClaim())
 		return err
 	}
@@ -44,7 +46,9 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 		why.reason = leftBehind
 	}
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
-		why.claim = snapshotClaim()
+		if !a.follower.awaitsVouchers(err) {
+			why.claim = snapshotClaim()
+		}
 		a.follower.untrusted = err
 		a.follower.snapshotFailed = true
 	}

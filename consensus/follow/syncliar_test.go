@@ -55,7 +55,7 @@ func TestRetiredKeysForgeNoSnapshot(t *testing.T) {
 		v.mesh.add("a2", hiding)
 		v.origin = forged
 
-		mirror := v.start(5 * time.Second)
+		mirror := v.start(voucherGrace + time.Minute)
 		mirrored(t, o.origin, mirror)
 		if blame := mirror.Status().Blame; blame == nil || blame.Code != RefusedSnapshot {
 			t.Errorf("the blame is %+v, want %q", blame, RefusedSnapshot)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
@@ -91,6 +92,22 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 		err = fmt.Errorf("%w: %w: %w", snapshot.ErrInvalid, snapshot.ErrUntrusted, err)
 	}
 	return errors.Join(err, imported.Close())
+}
+
+// voucherGrace is how long a retired certificate is not held against the peers that offer it.
+const voucherGrace = 30 * time.Second
+
+// awaitsVouchers reports whether a refused snapshot may soon be accepted. Right after a change of keys, the regions
+// that can vouch for it may still be importing it themselves.
+func (f *Follower) awaitsVouchers(refusal error) bool {
+	if !errors.Is(refusal, certificate.ErrRetired) {
+		return false
+	}
+
+	if f.retiredSince.IsZero() {
+		f.retiredSince = time.Now()
+	}
+	return time.Since(f.retiredSince) < voucherGrace
 }
 
 // snapshotClaim is the claim of a peer whose snapshot the light client refuses.
