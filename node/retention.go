@@ -108,7 +108,7 @@ func (n *Node) addRetention(s *wire.Status) {
 	s.Retention = progress.RetentionStatus
 	s.SetAside = n.pruner.Aside.List()
 
-	// The last round may have been before a change of the node's role or document, or there was none yet.
+	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	s.Retention.KeepDays = 0
 	if n.cfg.Keep.Prunes(n.home.Votes()) {
 		s.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())

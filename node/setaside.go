@@ -37,7 +37,7 @@ func (n *Node) discardMemberState() error {
 // discardMirror makes room for the next mirror of a region.
 func (n *Node) discardMirror(region string) error { return n.setAside(region, n.mirrorFolder(region)) }
 
-// retireStore sets aside a store that nothing will replace. Its snapshots only repeat what the store has, so they go.
+// retireStore sets aside a store that gets no replacement. It deletes the snapshots, which are copies of its state.
 func (n *Node) retireStore(region, dir string) error {
 	if err := n.setAside(region, dir); err != nil {
 		return err

@@ -145,7 +145,7 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 	return nil
 }
 
-// take puts the documents of a light client in force, and keeps their evidence.
+// take activates the documents that a light client has verified, and stores their adoptions.
 func (c *chain) take(light *certificate.Client) error {
 	if _, found := light.Latest().Region(c.region); !found {
 		return unproven("version %d of the federation document: it has no region %s", light.Latest().Version, c.region)
@@ -160,7 +160,7 @@ func (c *chain) take(light *certificate.Client) error {
 	return nil
 }
 
-// afterRestore returns the other chain of a region that was restored from an older backup, or nil.
+// afterRestore returns the new chain of documents if the region was restored from an older backup, or else nil.
 func (c *chain) afterRestore(ctx context.Context, to head, from evidence) *chain {
 	if onlyLags := c.index(to.Digest) >= 0; onlyLags {
 		return nil

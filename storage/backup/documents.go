@@ -15,8 +15,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// verify returns the node's certificate if the light client gets to it from the caller's document, and from that of the
-// backup. It writes nothing.
+// verify verifies the node's certificate, starting from both the caller's document and the backup's document. It
+// writes nothing.
 func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verified certificate.Verified, err error) {
 	anchors, err := r.anchors(claimed)
 	if err != nil {

@@ -114,8 +114,8 @@ func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
 	return lock.Head, nil
 }
 
-// unprovenError says that this node's mirror cannot prove that a lock and the entries that its origin keeps are on one
-// ledger. Another node's may.
+// unprovenError means that this node's mirror has no consistency proof between a lock and the prefix that a readmitted
+// origin keeps. Another node's mirror may have one.
 type unprovenError struct {
 	origin     string
 	lock, kept fsm.TreeHead
