@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks the model of locks (docs/design/model) with Spin, and prints the result of each case.
+# Checks the models of locks and states (docs/design/model) with Spin, and prints the result of each case.
 # Fails if a result is not the expected one, or if a search is incomplete.
 # usage: test/tools/model.sh [CASE...]     the default is all cases; a named case also prints its counterexample
 #
@@ -23,9 +23,10 @@ wanted=("$@")
 ran=()
 failed=()
 
-# search DIRECTORY DEFINE...: builds and runs the verifier. Writes log.txt, and trace.txt if it finds a counterexample.
+# search DIRECTORY DEFINE...: builds and runs the verifier of $model.
+# Writes log.txt, and trace.txt if it finds a counterexample.
 search() (
-	cp docs/design/model/locks.pml "$1"
+	cp "docs/design/model/$model" "$1"
 	cd "$1"
 	shift
 	touch trace.txt
@@ -33,21 +34,23 @@ search() (
 	ulimit -t "$cpu_seconds"
 
 	# Every step reads shared state, so partial order reduction would only cost time.
-	spin -a "$@" locks.pml &&
+	spin -a "$@" "$model" &&
 		gcc -O1 -w -DSAFETY -DNOREDUCE -DMEMLIM="$memory_mb" -o pan pan.c &&
 		./pan -n -w22
 
-	if [ -f locks.pml.trail ]; then
-		spin -t -T "$@" locks.pml | grep -E '^(v[0-9]|result):' | sed '/^result/q' >trace.txt
+	if [ -f "$model.trail" ]; then
+		spin -t -T "$@" "$model" | grep -E '^(v[0-9]|result):' | sed '/^result/q' >trace.txt
 	fi
 )
 
 # check NAME EXPECTED SETTING...
-#   EXPECTED  holds        the search is complete and found nothing
-#             fork         two certificates of one generation conflict
-#             false-keeps  a readmission keeps entries that conflict with a certificate
-#             rewrite      a certificate of the new generation does not extend keeps
-#             reached      the search found the state that REACH names
+#   EXPECTED  holds              the search is complete and found nothing
+#             fork               two certificates of one generation conflict
+#             false-keeps        a readmission keeps entries that conflict with a certificate
+#             rewrite            a certificate of the new generation does not extend keeps
+#             false-state        an honest region verifies a false state under keys that have not expired
+#             false-certificate  such keys certify a false state
+#             reached            the search found the state that REACH names
 check() {
 	local name=$1 expected=$2
 	shift 2
@@ -91,6 +94,8 @@ heading() {
 	fi
 }
 
+model=locks.pml
+
 heading "The design: every reachable state"
 check one-version holds FIXED LEDGERS=7
 check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
@@ -133,6 +138,29 @@ check readmitted-certifies reached JOIN_LEAVE_READMIT REACH=REACH_CERTIFIED
 check away-catches-up reached JOIN_LEAVE REACH=REACH_AWAY
 check confirm-leaves-fork reached FIXED REACH=REACH_CONFIRMED
 check readmit-drops-tail reached READMISSION LEDGERS=5 REACH=REACH_DROPPED
+
+model=states.pml
+
+heading "Imported states: the design"
+check states-rotate holds KEY_SETS=4
+check states-join-leave holds JOIN_LEAVE KEY_SETS=4
+
+heading "Imported states: each must fail"
+check states-old-rules false-certificate TRUST_SURVIVES NO_DOCUMENT OLD_SIGNATURES ONLY_CERTIFICATES
+check trust-survives false-state TRUST_SURVIVES
+check old-signatures false-state OLD_SIGNATURES
+check few-previous false-state FEW_PREVIOUS
+check any-previous false-state ANY_PREVIOUS
+check voucher-no-document false-state NO_DOCUMENT
+check voucher-no-digest false-state NO_DIGEST
+check no-linearizable-read false-state NO_READ
+check covers-earlier false-state COVERS_EARLIER
+check forged-verification false-state FORGED_VERIFICATION
+
+heading "Imported states: progress and its limits"
+check imported-certifies reached SILENT_FROM=2 REACH=REACH_CERTIFIED
+check previous-is-needed holds SILENT_FROM=2 REACH=REACH_CERTIFIED NO_PREVIOUS
+check away-and-silent reached SILENT_FROM=3 REACH=REACH_UNPROVEN NO_LOSS
 
 for name in "$@"; do
 	if [[ " ${ran[*]:-} " != *" $name "* ]]; then
