@@ -1,10 +1,16 @@
 package sim
 
 import (
+	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	snapshots "github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func (w *World) wantCertificate(t *testing.T, origin string) {
@@ -82,5 +88,189 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 				w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
 			})
 		})
+	}
+}
+
+// No signer of the snapshot of a still has its key, and the readmission ends all mirrors of a and all votes for it.
+// Besides a, only the set-aside mirrors know the state.
+func TestAPrunedRegionIsReadmittedAfterAllOthersChangedKeys(t *testing.T) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+		keeps := w.kept(t, "a")
+		w.stopRegions(t, "a")
+
+		others := []string{"b", "c", "d"}
+		for _, name := range others {
+			w.changeKeys(t, name)
+		}
+		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		w.quiet(t, 10*time.Second)
+		w.wantMirrorsOfASetAside(t, others...)
+		w.wantSnapshotOfAUnder(t, 1)
+
+		w.startRegions(t, "a")
+		w.awaitHandover(t, "a")
+		w.wantCertificate(t, "a")
+	})
+}
+
+// Region b has voted under the new keys, but a has no certificate under them. So b needs the old snapshot, for which a
+// and c can vouch.
+func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+		w.stopRegions(t, "a")
+		certified := w.Auditor.Certified("a")
+		w.changeKeys(t, "d")
+		w.awaitHandover(t, "b", "c", "d")
+
+		w.stopRegions(t, "c", "d")
+		w.startRegions(t, "a")
+		w.awaitVoteForA(t, "b")
+
+		// After another version with the same keys, that vote cannot become part of a certificate.
+		w.stopRegions(t, "a")
+		w.startRegions(t, "c", "d")
+		w.agree(t, func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin += 0.001 })
+		w.awaitHandover(t, "b", "c", "d")
+		if got := w.Auditor.Certified("a"); got != certified {
+			t.Fatalf("a has %d certified entries, want the %d from before the change of keys", got, certified)
+		}
+
+		w.stopRegions(t, "d")
+		noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		w.startRegions(t, "a")
+		w.awaitHandover(t, "a")
+		w.wantCertificate(t, "a")
+	})
+}
+
+// Region a has a certificate under the new keys, but can never write its snapshot: the state at a seal does not survive
+// a restart if entries follow it.
+func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+
+		// A node writes snapshots 5 s after its start, and then every minute. The next steps fit in between.
+		w.stopRegions(t, "a", "d")
+		w.startRegions(t, "a")
+		w.quiet(t, 10*time.Second)
+		w.changeKeys(t, "c")
+		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
+
+		w.stopRegions(t, "b")
+		w.submit(t, "a", 1)
+		w.stopRegions(t, "a")
+		w.startRegions(t, "a")
+		w.quiet(t, 10*time.Second)
+		w.wantSnapshotOfAUnder(t, 1)
+
+		noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		w.wantCertificate(t, "a")
+	})
+}
+
+// No mirror of a was replayed from entry 0, so trust in its state must be carried from each key set to the next.
+func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+
+		others := []string{"b", "c", "d"}
+		for _, name := range others {
+			noError(t, loseMirrorOfA(t.Context(), w.Nodes(name)[0]))
+			if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
+				t.Fatalf("the lost mirror in %s has %d entries, want none", name, size)
+			}
+			w.mirrored(t, time.Minute, "a", w.submit(t, "a", 1))
+		}
+
+		w.stopRegions(t, "d")
+		for _, name := range []string{"b", "c"} {
+			w.changeKeys(t, name)
+			w.wantCertificate(t, "a")
+		}
+
+		w.startRegions(t, "d")
+		w.quiet(t, 2*time.Minute)
+		w.wantSnapshotOfAUnder(t, 3)
+
+		keeps := w.kept(t, "a")
+		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		for _, name := range w.Regions() {
+			w.wantCertificate(t, name)
+		}
+
+		w.quiet(t, 2*time.Minute)
+		w.wantAllPrunedWithoutAlarm(t)
+	})
+}
+
+func (w *World) stopRegions(t *testing.T, regions ...string) {
+	t.Helper()
+	for _, name := range regions {
+		for _, n := range w.Nodes(name) {
+			noError(t, n.Stop())
+		}
+	}
+}
+
+func (w *World) startRegions(t *testing.T, regions ...string) {
+	t.Helper()
+	for _, name := range regions {
+		noError(t, start(w.Nodes(name)))
+	}
+}
+
+func (w *World) changeKeys(t *testing.T, region string) {
+	t.Helper()
+	w.agree(t, func(d *federation.Document) { w.newKeys(t, d, region) })
+}
+
+// awaitHandover waits until regions have adopted the latest document and taken over the locks.
+func (w *World) awaitHandover(t *testing.T, regions ...string) {
+	t.Helper()
+	for _, name := range regions {
+		w.within(t, 5*time.Minute, name+" to finish the handover", func() bool { return w.votes(name) })
+	}
+}
+
+// awaitVoteForA waits until a region has voted for a under the latest document.
+func (w *World) awaitVoteForA(t *testing.T, region string) {
+	t.Helper()
+	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
+		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) error {
+			lock, err := v.Lock("a")
+			noError(t, err)
+			vote, err := lock.LastVote()
+			voted = err == nil && vote.Document == w.Fed.Document.Version
+			return err
+		}))
+		return voted
+	})
+}
+
+func (w *World) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
+	t.Helper()
+	for _, name := range regions {
+		status, err := w.Nodes(name)[0].Running().Status()
+		noError(t, err)
+		if !slices.ContainsFunc(status.SetAside, func(s wire.SetAside) bool { return s.Region == "a" }) {
+			t.Fatalf("%s has set aside %+v, want its mirror of a", name, status.SetAside)
+		}
+	}
+}
+
+// wantSnapshotOfAUnder checks which version of the document the latest snapshot of a's voter names.
+func (w *World) wantSnapshotOfAUnder(t *testing.T, version int64) {
+	t.Helper()
+	state := filepath.Join(w.Nodes("a")[0].dir, home.FolderState)
+	list, err := snapshots.NewFolder(snapshots.DirOf(state)).List()
+	noError(t, err)
+	if len(list) == 0 || list[len(list)-1].Document != version {
+		t.Fatalf("a has the snapshots %+v, want the latest under version %d", list, version)
 	}
 }

@@ -1,0 +1,290 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/ledger"
+	snapshots "github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/p2p"
+)
+
+// plantedAgent is in the false state, although no entry registers it.
+const plantedAgent = "planted"
+
+// Region b imports a false state under retired keys, and then learns of their retirement. If b still stands behind that
+// state, it makes f+1 with the liar, and c and d import it too.
+func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
+	withFalseStateInB(t, func(t *testing.T, w *World, a *stateForger) {
+		note, err := checkpoint.Sign(a.latest, w.Fed.LogKeys["a"])
+		noError(t, err)
+		message := a.region.message(attest.KindCheckpoint, note)
+
+		if lines := a.tell(t, message, a.latest, "b"); len(lines) > 0 {
+			t.Error("b cosigned a false state under the active keys")
+		}
+
+		// Region b must not see the fork, or it would discard its mirror too.
+		w.cutAFrom("b")
+		a.emptyMirrors(a.one, a.other, func() network.StreamHandler { return a.handler(a.forged) })
+		<-time.After(2 * time.Minute)
+
+		for _, name := range []string{"c", "d"} {
+			if _, asked := a.askedBy.Load(name); !asked {
+				t.Errorf("%s never asked a for a voucher, want it to have examined the snapshot", name)
+			}
+			if w.hasFalseState(name) {
+				t.Errorf("%s imported the false state, want it to refuse the snapshot", name)
+			} else if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
+				t.Errorf("the mirror in %s has %d entries, want the attack to have emptied it", name, size)
+			}
+		}
+
+		w.cutAFrom()
+		lines := a.tell(t, message, a.latest, "b", "c", "d")
+		if len(lines) > 0 {
+			t.Errorf("%d regions offer a cosignature of the false state, want none", len(lines))
+		}
+
+		_, err = certificate.Assemble(note, lines, w.Fed.Document)
+		if err == nil || w.Attested("a", a.latest.Size-1) {
+			t.Error("the false state has a certificate under the active keys")
+		}
+	})
+}
+
+// The real voter of a returns with the true ledger, and needs the vote of b.
+func TestAStaleRegionReplacesAFalseState(t *testing.T) {
+	withFalseStateInB(t, func(t *testing.T, w *World, a *stateForger) {
+		a.stop()
+		w.cutAFrom()
+		w.stopRegions(t, "d")
+		w.startRegions(t, "a")
+
+		w.wantCertificate(t, "a")
+		if w.hasFalseState("b") {
+			t.Error("b still has the false state, want it to have rebuilt its mirror")
+		}
+	})
+}
+
+// stateForger has taken the place of a's voter. It has the keys of a, and the retired keys of c and d.
+type stateForger struct {
+	*impostor
+	forged     *sideLedger            // true entries, false state
+	latest     *checkpoint.Checkpoint // of forged, under the active keys
+	one, other *sideLedger            // for [impostor.emptyMirrors]
+	askedBy    sync.Map               // regions that asked for a voucher
+}
+
+// withFalseStateInB calls run when b has imported a false state of a under retired keys, and has since adopted the
+// active ones. Regions c and d have true mirrors, have not voted for a under the active keys, and cannot reach a.
+func withFalseStateInB(t *testing.T, run func(*testing.T, *World, *stateForger)) {
+	// The side ledgers are replayed from entry 0.
+	keepAll := func(c *Config) {
+		prunedVoters(4)(c)
+		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
+	}
+
+	bubble(t, keepAll, func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.stopRegions(t, "b")
+		snapshotSize := w.ageLedgerOfA(t)
+
+		w.MakeByzantine("a").silent.Store(true)
+		w.changeKeys(t, "c")
+		w.changeKeys(t, "d")
+		w.quiet(t, 20*time.Second)
+
+		a := &stateForger{one: w.withTail(t, "one"), other: w.withTail(t, "other")}
+		var later [][]byte
+		a.forged, later = w.forgeSnapshot(t, snapshotSize)
+
+		w.cutAFrom("c", "d")
+		a.impostor = w.takeOverA(t)
+		defer a.stop()
+		defer a.serveVouchers(t).Close()
+
+		a.deceiveB(t, later)
+		run(t, w, a)
+	})
+}
+
+// ageLedgerOfA moves the horizon of a past its first tile. It returns a recent size at which a has no seal, so that a
+// forged checkpoint of that size is no evidence against a.
+func (w *World) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
+	submitBatch := func(name string, count int) (last int64) {
+		var proofs [][]byte
+		for i := range count {
+			proofs = append(proofs, w.opening("a", fmt.Sprint(name, i)))
+		}
+		outcomes, err := w.Leader("a").Running().Submit(t.Context(), proofs)
+		noError(t, err)
+		return outcomes[count-1].Receipt.Index
+	}
+
+	submitBatch("tile", ledger.TileWidth)
+	for range 6 {
+		w.passDay(t)
+	}
+
+	last := submitBatch("pair", 2)
+	w.attested(t, time.Minute, "a", last)
+	return last
+}
+
+// forgeSnapshot returns a pruned ledger with the first size entries of a, and the entries that follow. Its snapshot has
+// a false state, and a certificate under the first document.
+func (w *World) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, later [][]byte) {
+	entries, cfg := w.copyLedgerOfA(t)
+	st := store.NewMemory(fsm.Series()...)
+	machine, err := fsm.Open(st, cfg)
+	noError(t, err)
+	noError(t, machine.ApplyEntries(entries[:size]))
+	noError(t, machine.Close())
+
+	// The second key tells the machine to add the first to the state commitment.
+	record, err := st.Get([]byte("Sagent/agent-of-a"))
+	noError(t, err)
+	noError(t, st.Commit([]store.Write{
+		{Key: []byte("Sagent/" + plantedAgent), Value: record},
+		{Key: []byte("PSagent/" + plantedAgent)},
+	}))
+
+	machine, err = fsm.Open(st, cfg)
+	noError(t, err)
+	forged = &sideLedger{t: t, m: machine, snapshots: snapshots.NewFolder(t.TempDir())}
+	seal := forged.apply(fsm.EncodeSeal()).Seal
+	forged.apply(fsm.EncodeCertify(seal.Number, w.certifyWithRetiredKeys(t, seal.Checkpoint())))
+
+	list, err := forged.snapshots.Update(t.Context(), machine)
+	noError(t, err)
+	noError(t, machine.Prune(t.Context(), list[0].First()))
+	return forged, entries[size:]
+}
+
+// copyLedgerOfA returns all entries of a, and a configuration that can replay them after a has stopped.
+func (w *World) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
+	texts := map[[32]byte][]byte{}
+	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+		size, err := v.Ledger().Size()
+		noError(t, err)
+		entries, err = v.Ledger().Entries(0, size, 1<<30)
+		noError(t, err)
+
+		// A replay asks for exactly the documents and reports that the entries name.
+		replay := newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
+			text, err := v.DocumentText(digest)
+			texts[digest] = text
+			return text, err == nil
+		})
+		return replay.m.ApplyEntries(entries)
+	}))
+
+	lookUp := func(digest [32]byte) ([]byte, bool) { return texts[digest], texts[digest] != nil }
+	return entries, fsm.Config{Region: "a", Document: lookUp}
+}
+
+// certifyWithRetiredKeys signs for a, c and d with their first keys, which w.Fed keeps after a change.
+func (w *World) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpoint) []byte {
+	note, err := checkpoint.Sign(point, w.Fed.LogKeys["a"])
+	noError(t, err)
+
+	lines := map[string][]byte{}
+	for _, name := range []string{"c", "d"} {
+		lines[name], err = certificate.Cosign(point.Body(), name, w.Fed.Cosign[name], w.wallMillis()/1000)
+		noError(t, err)
+	}
+
+	certified, err := certificate.Assemble(note, lines, w.documents[point.Document])
+	noError(t, err)
+	return certified
+}
+
+// deceiveB lets b import the forged snapshot while it reaches only a. Then b gets the later entries, and reaches all.
+func (a *stateForger) deceiveB(t *testing.T, later [][]byte) {
+	w := a.w
+	w.cutOff(true, "a", "b")
+	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(a.forged))
+	w.startRegions(t, "b")
+	w.within(t, 2*time.Minute, "b to import the false state", func() bool { return w.hasFalseState("b") })
+
+	a.endStreams()
+	noError(t, a.forged.m.ApplyEntries(later))
+	a.latest = a.forged.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(a.forged))
+
+	w.cutOff(false, "a", "b")
+	w.awaitHandover(t, "b")
+	<-time.After(time.Minute)
+}
+
+// voucherRequest and voucherResponse are the messages of package mirrorquery.
+type voucherRequest struct {
+	Checkpoint []byte          `cbor:"1,keyasint,omitempty"`
+	Origin     string          `cbor:"2,keyasint,omitempty"`
+	Heads      [2]fsm.TreeHead `cbor:"3,keyasint"`
+}
+
+type voucherResponse struct {
+	Signature []byte `cbor:"1,keyasint,omitempty"`
+}
+
+// vouch signs any checkpoint with the active cosign key of a.
+func (a *stateForger) vouch(point *checkpoint.Checkpoint) (*voucherResponse, error) {
+	signature, err := a.w.Fed.Cosign["a"].Sign(certificate.VoucherText(point))
+	return &voucherResponse{Signature: signature[:]}, err
+}
+
+func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+	noError(t, access.SetDocument(a.w.Fed.Document))
+	limits := p2p.Limits{
+		RequestBytesMax:  8 << 10,
+		ResponseBytesMax: 8 << 10,
+		ConcurrentMax:    16,
+		PerPeerPerSecond: 100,
+		PerPeerBurst:     100,
+	}
+
+	handle := func(_ context.Context, from peer.ID, request *voucherRequest) (*voucherResponse, error) {
+		point, err := checkpoint.ParseBody(request.Checkpoint)
+		if err != nil {
+			return nil, err
+		}
+
+		a.askedBy.Store(a.w.node(from).Region, true)
+		return a.vouch(point)
+	}
+	return p2p.Serve(a.Host, access, p2p.ProtocolMirror, limits, handle)
+}
+
+// cutAFrom cuts the links between a and some regions, and restores those that an earlier call has cut.
+func (w *World) cutAFrom(regions ...string) {
+	cuts := func(from, to *Node) bool { return from.Region == "a" && slices.Contains(regions, to.Region) }
+	w.partition("links of a", func(from, to *Node) bool { return cuts(from, to) || cuts(to, from) })
+}
+
+// hasFalseState reports whether a region's mirror of a has the planted agent.
+func (w *World) hasFalseState(region string) (found bool) {
+	_ = w.Nodes(region)[0].Running().ReadMirror("a", func(v *fsm.View) error {
+		_, err := v.Agent(plantedAgent)
+		found = err == nil
+		return nil
+	})
+	return found
+}
