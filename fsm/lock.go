@@ -185,6 +185,8 @@ func (m *Machine) adoptLocks(next *federation.Document) error {
 			continue
 		}
 
+		m.txn.Delete(confirmedKey(was.Name))
+
 		// A region that is restored from replayed entries gets its locks in the next handover. A lock from an old
 		// readmission could be older than all hashes by then.
 		var kept TreeHead
@@ -198,17 +200,27 @@ func (m *Machine) adoptLocks(next *federation.Document) error {
 	return nil
 }
 
-// confirmation is payload.data of region.confirm.
+// confirmation is payload.data of region.confirm. It has either a checkpoint or a state.
 type confirmation struct {
 	document   [32]byte // digest of the active federation document
 	origin     string
 	checkpoint TreeHead
 	replaces   TreeHead // the lock that the operators have seen
+	state      StateID
 }
 
 func (a *parsedAction) readConfirm(data *pci.Object) {
 	if !pci.DecodeHex(a.confirm.document[:], data.Text("document", 64)) {
 		data.Fault("data.document must be the digest of the active federation document")
+	}
+
+	a.confirm.origin = data.Text("origin", regionNameBytesMax)
+	if data.Has("state") {
+		var err error
+		if a.confirm.state, err = ParseStateID(data.Text("state", stateIDBytesMax)); err != nil {
+			data.Fault("data.state: %v", err)
+		}
+		return
 	}
 
 	readHead := func(field string) TreeHead {
@@ -219,7 +231,6 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 		return head
 	}
 
-	a.confirm.origin = data.Text("origin", regionNameBytesMax)
 	a.confirm.replaces = readHead("replaces")
 	a.confirm.checkpoint = readHead("checkpoint")
 	if a.confirm.checkpoint.Size == 0 {
@@ -227,8 +238,9 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 	}
 }
 
-// confirmCheckpoint applies region.confirm, by which the operators restart the lock on an origin. It names the document
-// and the old lock, so that signatures collected for one situation cannot be used in a later one.
+// confirmCheckpoint applies region.confirm, by which the operators restart the lock on an origin, or vouch for one of
+// its states. It names the document and the old lock, so that signatures collected for one situation cannot be used in
+// a later one.
 func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 	confirm := &eval.act.confirm
 	deny := func(format string, args ...any) error {
@@ -242,6 +254,9 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 	origin, refusal := m.originUnder(m.head.Document, confirm.origin)
 	if refusal != "" {
 		return deny("%q is not another region of this federation", clip(confirm.origin))
+	}
+	if confirm.state != (StateID{}) {
+		return saveVersioned(m.enc, m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny the proof
 	}
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
 		return deny("region %s was readmitted with %d entries: confirm a checkpoint with at least as many",

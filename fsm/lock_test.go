@@ -250,3 +250,29 @@ func TestOperatorsConfirmACheckpoint(t *testing.T) {
 	r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(30, 35)), fsm.RefusedConsistency)
 	r.attest(fsm.EncodeVote("b", 1, fork.at(35), fork.proof(30, 35)), "")
 }
+
+func TestOperatorsConfirmAState(t *testing.T) {
+	r, ours, _ := lockedAt20(t)
+	state := fsm.StateID{Head: ours.head(10), State: [32]byte{1}}
+	confirms := func(text string, without ...string) *pci.Envelope {
+		return r.confirms(ours.head(20), ours.head(30), func(data map[string]any) {
+			data["state"] = text
+			for _, field := range without {
+				delete(data, field)
+			}
+		})
+	}
+
+	r.want(pci.RejectSchema, confirms(state.String()))
+	for _, malformed := range []string{"", ours.head(10).String(), state.String() + "0", fmt.Sprintf(":%064d", 1)} {
+		r.want(pci.RejectSchema, confirms(malformed, "replaces", "checkpoint"))
+	}
+
+	r.want(pci.Success, confirms(state.String(), "replaces", "checkpoint"))
+	r.wantLock(ours.head(20))
+
+	got, err := fsm.Query(r.m, func(v *fsm.View) (fsm.StateID, error) { return v.ConfirmedState("b") })
+	if err != nil || got != state {
+		t.Errorf("the confirmed state is %q (%v), want %q", got, err, state)
+	}
+}

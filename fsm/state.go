@@ -25,6 +25,7 @@ const (
 	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
 	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
 	keyImport   = 'I' // how far the import of a snapshot has come, and its notes
+	keyVerified = 'J' // the [Verifications] of an imported mirror
 	keyMeta     = 'M' // applied Raft index, and counters; not a function of the ledger
 
 	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every
@@ -35,6 +36,7 @@ const (
 	keyLock        = 'V' // ‖ region: this region's [Lock] on it
 	keyTaken       = 'O' // see pendingKey, sealedKey and locksTakenUnder
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
+	keyConfirmed   = 'c' // ‖ region: the [StateID] that this region's operators have confirmed for it
 )
 
 // Names under keyState.

@@ -151,6 +151,36 @@ func (v *View) Document() (*federation.Document, error) {
 	return federation.Parse(b)
 }
 
+// DocumentByVersion returns a version of the federation document that is or was active in this ledger, or [ErrNotFound].
+func (v *View) DocumentByVersion(version int64) (*federation.Document, error) {
+	if version == v.head.Document {
+		return v.Document()
+	}
+
+	// The ledger's first document has no adoption, but its successor has its digest.
+	var successor *Adoption
+	err := v.Adoptions(func(a *Adoption) bool {
+		successor = a
+		return a.Version-1 > version
+	})
+	if err != nil {
+		return nil, err
+	}
+	if successor == nil || successor.Version-1 != version {
+		return nil, fmt.Errorf("version %d of the federation document: %w", version, ErrNotFound)
+	}
+
+	next, err := successor.Parse()
+	if err != nil {
+		return nil, err
+	}
+	text, err := v.DocumentText(next.Previous)
+	if err != nil {
+		return nil, err
+	}
+	return federation.Parse(text)
+}
+
 // constitution returns the constitution in force, or nil before genesis.
 func (v *View) constitution() *constitution.Constitution {
 	if v.doc == nil {

@@ -90,6 +90,7 @@ func (n *Node) mirrorQueries() *mirrorquery.Service {
 		Region:    n.home.Identity.Region,
 		Voters:    n.allVoters,
 		Read:      n.readLedger,
+		ReadAside: n.readAside,
 		CosignKey: n.cosignKey,
 	}
 }

@@ -82,6 +82,11 @@ func (n *Node) readStore(region, dir string, read func(*fsm.View) error) error {
 	return follow.ReadStore(st, n.replicaConfig(region), read)
 }
 
+// readAside implements mirrorquery.Service.ReadAside.
+func (n *Node) readAside(ctx context.Context, region string, read func(*fsm.View) error) error {
+	return n.pruner.Aside.VisitLatest(ctx, region, func(dir string) error { return n.readStore(region, dir, read) })
+}
+
 // attestedIn implements [retention.Pruner.Attested].
 func (n *Node) attestedIn(region string, v *fsm.View) (int64, error) {
 	if region == n.home.Identity.Region {

@@ -238,16 +238,19 @@ type voucherRequest struct {
 	Checkpoint []byte          `cbor:"1,keyasint,omitempty"`
 	Origin     string          `cbor:"2,keyasint,omitempty"`
 	Heads      [2]fsm.TreeHead `cbor:"3,keyasint"`
+	Version    int64           `cbor:"4,keyasint,omitempty"`
 }
 
 type voucherResponse struct {
-	Signature []byte `cbor:"1,keyasint,omitempty"`
+	Signature []byte            `cbor:"1,keyasint,omitempty"`
+	Basis     certificate.Basis `cbor:"3,keyasint,omitempty"`
 }
 
 // vouch signs any checkpoint with the active cosign key of a.
 func (a *stateForger) vouch(point *checkpoint.Checkpoint) (*voucherResponse, error) {
-	signature, err := a.w.Fed.Cosign["a"].Sign(certificate.VoucherText(point))
-	return &voucherResponse{Signature: signature[:]}, err
+	text := certificate.VoucherText(a.w.Fed.Document, certificate.ActiveKeys, point)
+	signature, err := a.w.Fed.Cosign["a"].Sign(text)
+	return &voucherResponse{Signature: signature[:], Basis: certificate.ActiveKeys}, err
 }
 
 func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {

@@ -285,7 +285,7 @@ func (w *World) wantSnapshotAlarm(t *testing.T, by, about string) {
 	w.Auditor.mu.Lock()
 	defer w.Auditor.mu.Unlock()
 
-	alarm := w.Auditor.raised[accusation{attest.AlarmRefuses, by, about}]
+	alarm := w.Auditor.raised[accusation{attest.AlarmUnproven, by, about}]
 	if !strings.Contains(fmt.Sprint(alarm), snapshots.ErrUntrusted.Error()) {
 		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.raised, by, about)
 	}

@@ -64,7 +64,8 @@ func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 }
 
 // Region c is away for a week, and d lies: it votes on documents, but withholds its cosignatures. It asks for new keys,
-// and so does b. Then c returns, and d stops. From then on there is only one fault, even if b has lost its mirror.
+// and so does b. Then c returns, and d stops. If b has also lost its mirror, only a knows the state.
+// The votes of b are from two changes ago, when retired keys could have deceived it, so operators must confirm.
 func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 	for name, losesMirror := range map[string]bool{"b has its mirror": false, "b has only its votes": true} {
 		t.Run(name, func(t *testing.T) {
@@ -82,6 +83,9 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 					noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
 				}
 				noError(t, start(w.Nodes("c")))
+				if losesMirror {
+					w.confirmStateAfterAlarm(t, "b", "a")
+				}
 
 				w.wantCertificate(t, "a")
 				w.wantCertificate(t, "b")
@@ -89,6 +93,33 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 			})
 		})
 	}
+}
+
+// confirmStateAfterAlarm follows the runbook "A state is unverified".
+func (w *World) confirmStateAfterAlarm(t *testing.T, region, origin string) {
+	t.Helper()
+	w.submit(t, origin, 1)
+	w.awaitUnproven(t, region, origin)
+
+	status := w.statusOf(t, region, origin)
+	if status.Unverified == "" || status.Diverged != "" {
+		t.Fatalf("got the status %+v, want an unverified state and no divergence", status)
+	}
+	w.confirm(t, region, origin, map[string]any{"state": status.Unverified})
+}
+
+// The operators choose the kept entries before a writes its next snapshot, and a offers only the latest one.
+func TestAPrunedRegionIsReadmittedWithALaterSnapshot(t *testing.T) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+		keeps := w.kept(t, "a")
+		w.passDay(t)
+
+		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+		w.wantCertificate(t, "a")
+		w.wantAllPrunedWithoutAlarm(t)
+	})
 }
 
 // No signer of the snapshot of a still has its key, and the readmission ends all mirrors of a and all votes for it.

@@ -112,39 +112,53 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 // about an origin, and confirm the certificate that a third region reports.
 func (w *World) confirmAfterAlarm(t *testing.T, region, origin, informant string) {
 	t.Helper()
-	statusIn := func(region string) wire.RegionStatus {
-		status, err := w.Leader(region).Running().Status()
-		noError(t, err)
-		i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == origin })
-		return status.Regions[i]
-	}
+	w.awaitUnproven(t, region, origin)
 
-	alarm := accusation{attest.AlarmUnproven, region, origin}
-	w.within(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
-		w.Auditor.mu.Lock()
-		defer w.Auditor.mu.Unlock()
-		_, raised := w.Auditor.raised[alarm]
-		return raised
-	})
-
-	stuck := statusIn(region)
+	stuck := w.statusOf(t, region, origin)
 	w.quiet(t, 3*time.Minute)
-	if now := statusIn(region); now.Lock != stuck.Lock || now.Size != stuck.Size {
+	if now := w.statusOf(t, region, origin); now.Lock != stuck.Lock || now.Size != stuck.Size {
 		t.Fatalf("without a confirmation, the status went from %+v to %+v", stuck, now)
 	}
 
+	certified := w.statusOf(t, informant, origin).Certificate
+	w.confirm(t, region, origin, map[string]any{"replaces": stuck.Lock, "checkpoint": certified})
+}
+
+// statusOf returns what the leader of a region reports about an origin.
+func (w *World) statusOf(t *testing.T, region, origin string) wire.RegionStatus {
+	t.Helper()
+	status, err := w.Leader(region).Running().Status()
+	noError(t, err)
+	i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == origin })
+	return status.Regions[i]
+}
+
+func (w *World) awaitUnproven(t *testing.T, region, origin string) {
+	t.Helper()
+	w.within(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
+		w.Auditor.mu.Lock()
+		defer w.Auditor.mu.Unlock()
+		_, raised := w.Auditor.raised[accusation{attest.AlarmUnproven, region, origin}]
+		return raised
+	})
+}
+
+// confirm completes and submits the data of region.confirm, and forgets the alarms that have asked for it.
+func (w *World) confirm(t *testing.T, region, origin string, data map[string]any) {
+	t.Helper()
+	data["region"] = region
+	data["origin"] = origin
+	data["document"] = fmt.Sprintf("%x", w.Fed.Document.Digest())
+
 	var proof []byte
 	w.byOperator(region, func(operator *fsmtest.Sender) {
-		proof = operator.Sign(action.RegionConfirm, map[string]any{
-			"region": region, "document": fmt.Sprintf("%x", w.Fed.Document.Digest()), "origin": origin,
-			"replaces": stuck.Lock, "checkpoint": statusIn(informant).Certificate,
-		}, "").Canonical()
+		proof = operator.Sign(action.RegionConfirm, data, "").Canonical()
 	})
 	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
 
 	w.Auditor.mu.Lock()
 	defer w.Auditor.mu.Unlock()
-	delete(w.Auditor.raised, alarm)
+	delete(w.Auditor.raised, accusation{attest.AlarmUnproven, region, origin})
 	delete(w.Auditor.raised, accusation{attest.AlarmRefused, origin, region})
 }
 

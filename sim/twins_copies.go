@@ -131,7 +131,7 @@ type twinProxy struct {
 
 // twinRoute has the twins that one honest region talks to. Nil stands for none.
 type twinRoute struct {
-	serves  *twin            // sends its entries and snapshots
+	serves  *twin            // sends its entries, snapshots and vouchers
 	signs   *twin            // exchanges checkpoints and cosignatures
 	streams []network.Stream // on which serves sends
 }
@@ -142,7 +142,12 @@ func newTwinProxy(w *World, original *twin) *twinProxy {
 
 // isProxied reports whether the proxy chooses a twin for a protocol. The original serves all others.
 func isProxied(proto protocol.ID) bool {
-	return proto == p2p.ProtocolEntries || proto == p2p.ProtocolAttest || proto == p2p.ProtocolJoin
+	switch proto {
+	case p2p.ProtocolEntries, p2p.ProtocolMirror, p2p.ProtocolAttest, p2p.ProtocolJoin:
+		return true
+	default:
+		return false
+	}
 }
 
 // route returns the route of a region. The caller holds mu.
@@ -226,6 +231,8 @@ func (p *twinProxy) choose(caller *Node, liar string, proto protocol.ID, s netwo
 		return p.greeter
 	case p2p.ProtocolAttest:
 		return route.signs
+	case p2p.ProtocolMirror:
+		return route.serves
 	}
 
 	if asksFromStart && p.fresh != nil {

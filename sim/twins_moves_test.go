@@ -105,8 +105,10 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 				},
 				"@check": func(r *twinsRun) error {
 					status := statusOfA(r.world.Leader(victim))
-					if status.Size < fork.Size {
-						t.Errorf("the mirror has %d entries, want the snapshot with %d", status.Size, fork.Size)
+
+					// The mirror of b vouches for the fork. Its vote under the previous keys is not enough.
+					if imported := status.Size >= fork.Size; imported != (victim == "e") {
+						t.Errorf("the mirror has %d entries, want the snapshot with %d only in e", status.Size, fork.Size)
 					}
 					if status.Certificate == fork.String() {
 						t.Errorf("region %s reports the fork %s as certified", victim, fork)

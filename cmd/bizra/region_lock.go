@@ -19,13 +19,14 @@ type regionLockOptions struct {
 	operatorOptions
 
 	checkpoint string
+	state      string
 	yes        bool
 }
 
 func newRegionLockCommand() *cobra.Command {
 	opts := &regionLockOptions{}
 	cmd := &cobra.Command{
-		Use:   "lock REGION [--confirm SIZE:ROOT]",
+		Use:   "lock REGION [--confirm SIZE:ROOT | --confirm-state SIZE:ROOT:STATE]",
 		Short: "Show the lock on another region, or confirm a checkpoint",
 		Args:  takes("REGION"),
 		Long: `lock shows this region's lock on another region, and the latest certificate of that region. This region
@@ -36,15 +37,21 @@ until its operators confirm a checkpoint with --confirm. That replaces the lock 
 
 Never take the checkpoint from REGION itself, from a document that it proposes, or from your own nodes. Ask the
 operators of the other regions to run this command, and confirm a certificate that they report under the federation's
-latest document. If you confirm a false checkpoint, your region counts as faulty.`,
+latest document. If you confirm a false checkpoint, your region counts as faulty.
+
+If the output has the line "unverified", too few regions vouch for the state in a snapshot of REGION. Follow the runbook
+"A state is unverified" before you accept that state with --confirm-state. The lock does not change.`,
 		Example: `  bizra region lock eu
-  bizra region lock eu --confirm 81920:9f2c…`,
+  bizra region lock eu --confirm 81920:9f2c…
+  bizra region lock eu --confirm-state 81920:9f2c…:41d7…`,
 		RunE: opts.run,
 	}
 
 	opts.addNodeFlag(cmd)
 	opts.addChangeFlags(cmd)
 	cmd.Flags().StringVar(&opts.checkpoint, "confirm", "", "`SIZE:ROOT` of a certificate that replaces the lock")
+	cmd.Flags().StringVar(&opts.state, "confirm-state", "", "`SIZE:ROOT:STATE` of an unverified state to accept")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "confirm-state")
 	cmd.Flags().BoolVar(&opts.yes, "yes", false, "confirm without asking")
 	return cmd
 }
@@ -56,6 +63,12 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	if cmd.Flags().Changed("confirm") && checkpoint.Size == 0 {
 		return usagef("--confirm is empty: give SIZE:ROOT of a certificate")
+	}
+
+	state, err := fsm.ParseStateID(opts.state)
+	confirmsState := cmd.Flags().Changed("confirm-state")
+	if confirmsState && err != nil {
+		return usagef("--confirm-state: %w", err)
 	}
 
 	region, err := opts.dial(cmd, readRetriesMax)
@@ -78,10 +91,17 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	origin := &status.Regions[i]
-	if checkpoint.Size > 0 {
+	switch {
+	case checkpoint.Size > 0:
 		return opts.confirmCheckpoint(cmd, region, origin, checkpoint)
+	case confirmsState:
+		return opts.confirmState(cmd, region, origin, state)
+	default:
+		return showLock(cmd, origin)
 	}
+}
 
+func showLock(cmd *cobra.Command, origin *client.RegionStatus) error {
 	lock := cmp.Or(origin.Lock, "none")
 	if origin.Pending {
 		lock += " (pending: this region has not taken over the locks of the others)"
@@ -92,7 +112,35 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		certificate = fmt.Sprintf("%s (under version %d of the federation document)",
 			origin.Certificate, origin.CertificateVersion)
 	}
-	return showf(cmd, origin, "region       %s\nlock         %s\ncertificate  %s\n", origin.Region, lock, certificate)
+
+	text := fmt.Sprintf("region       %s\nlock         %s\ncertificate  %s\n", origin.Region, lock, certificate)
+	if origin.Unverified != "" {
+		text += fmt.Sprintf("unverified   %s\n", origin.Unverified)
+	}
+	return showf(cmd, origin, "%s", text)
+}
+
+// confirmState asks the user, and then submits region.confirm with a state.
+func (opts *regionLockOptions) confirmState(
+	cmd *cobra.Command, region *client.Client, origin *client.RegionStatus, state fsm.StateID,
+) error {
+	if state.String() != origin.Unverified {
+		note(cmd, "WARNING: this node is not waiting for that state of region %s.", origin.Region)
+	}
+
+	question := fmt.Sprintf("Have you verified that the first %d entries of region %s lead to this state?",
+		state.Head.Size, origin.Region)
+	unattended := usagef("nothing changed: run this in a terminal, or add --yes")
+	if agreed, err := agree(cmd, opts.yes, question, unattended); !agreed {
+		return err
+	}
+
+	policy, err := region.Policy(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return opts.asOperator(cmd, region, operate.ConfirmState(policy, origin.Region, state),
+		"this region now vouches for the state of region %s at %d entries", origin.Region, state.Head.Size)
 }
 
 // confirmCheckpoint asks the user, and then submits region.confirm.
@@ -114,6 +162,9 @@ func (opts *regionLockOptions) confirmCheckpoint(
 		return fmt.Errorf("nothing changed, because this node has a certificate with another root: %s", certified)
 	}
 
+	if origin.Unverified != "" {
+		note(cmd, "WARNING: the state of region %s is unverified, and --confirm does not change that.", origin.Region)
+	}
 	if needed := origin.Unproven || origin.Pending || origin.Refusal != ""; !needed {
 		note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.",
 			origin.Region)

@@ -33,7 +33,7 @@ const (
 	RefusedOutcome   = "outcome"   // re-execution has another result
 	RefusedGenesis   = "genesis"   // the region was bootstrapped with another document
 	RefusedForm      = "form"      // this program can't parse the entry
-	RefusedUnproven  = "unproven"  // the region has pruned, and offers no hashes that reach back to this region's lock
+	RefusedUnproven  = "unproven"  // the region has pruned, and hashes for the lock or vouchers for the state are missing
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
 	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
 	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go
@@ -53,6 +53,8 @@ type Refused struct {
 	// Agreeing of Peers nodes have sent the same since the mirror last advanced. A single node may lie or have a
 	// damaged disk. If most nodes agree, the region itself is responsible.
 	Agreeing, Peers int
+	// Unverified is the state of a snapshot for which too few regions vouch, or the zero value.
+	Unverified fsm.StateID
 }
 
 // Most reports whether most nodes of the region agree.

@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,6 +73,8 @@ type MirrorStatus struct {
 	Rebuilt int       // how often it was discarded since the start
 	Seal    *fsm.Seal // the newest; nil before the first
 	Blame   *Refused  // what most nodes of the region send although re-execution refuses it; may be nil
+	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
+	Unverified fsm.StateID
 }
 
 func newMirror(s *Mirrors, region string) *Mirror {
@@ -105,6 +108,10 @@ func (c *Mirror) Status() MirrorStatus {
 	st := c.status
 	f := c.follower
 	c.mu.Unlock()
+
+	if st.Blame != nil {
+		st.Unverified = cmp.Or(st.Blame.Unverified, st.Unverified)
+	}
 
 	st.Standby = c.set.standby.Load()
 	if f != nil {
@@ -218,7 +225,10 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	defer watch.Stop()
 	defer stop(nil)
 
+	stopVerifier := c.startVerifier(following, replica)
 	err = f.Run(following)
+	stopVerifier()
+
 	if ctx.Err() == nil && following.Err() != nil && !isPanic(err) {
 		err = context.Cause(following)
 	}
@@ -267,7 +277,7 @@ func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 		lock:        c.lock,
 		bound:       c.bound,
 		inform:      c.inform,
-		awaitOwn:    c.set.cfg.AwaitOwn,
+		awaitOwn:    c.awaitOwn,
 		afterFrame:  c.certifier(replica),
 		Peers:       c.peers,
 		OnAdvance:   func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
@@ -467,6 +477,7 @@ func (c *Mirror) detach(replica MirrorReplica) error {
 
 	c.stop = nil
 	c.status.Open = false
+	c.status.Unverified = fsm.StateID{}
 	c.closeErr = err
 	return err
 }
@@ -496,6 +507,14 @@ func (c *Mirror) executed(s *fsm.Seal) {
 // refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the
 // mirror.
 func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refused) error {
+	// If an unverified state gives other results than its region, it may be the one that is false.
+	if r.Most() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
+		if _, verified, err := c.isVerified(replica); err == nil && !verified {
+			return fmt.Errorf("%w: its imported state is not verified, and differs from its region: %s",
+				ErrMirrorUnusable, r.Detail)
+		}
+	}
+
 	if r.Most() && c.soundAt != replica.Size() {
 		if err := c.check(ctx, replica); err != nil {
 			return err

@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -117,10 +117,10 @@ type MirrorsConfig struct {
 	// Own is the state of this node's region, OwnRegion. It has the region's votes.
 	Own       fsm.ViewOpener
 	OwnRegion string
-	// AwaitOwn waits until Own has all that the region has acknowledged. It may be nil.
+	// AwaitOwn waits until Own has all that the region has acknowledged. It is needed only with Sync, like Vouchers.
 	AwaitOwn func(context.Context) error
-	// Vouchers asks other voters to sign a checkpoint; see [certificate.Client.ForVote]. It may be nil.
-	Vouchers func(ctx context.Context, point *checkpoint.Checkpoint) []federation.Endorsement
+	// Vouchers is a [certificate.AskVouchers] with a context.
+	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A mirror that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)
@@ -128,7 +128,7 @@ type MirrorsConfig struct {
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].
 	Pause func(region string) (why string)
-	// OnOpened is called when a mirror can be read that contains a seal.
+	// OnOpened is called when a mirror can be read that contains a seal, and again when its state is verified.
 	OnOpened func(region string)
 	// OnVoters is called when a mirror lists other voters than before. It must not block, and may be nil.
 	OnVoters func(region string, voters []fsm.Voter)

@@ -56,7 +56,16 @@ func EntriesToKeep(
 		heads = append(heads, fsm.HeadOf(certified))
 	}
 
+	var verified bool
 	err = readOwn(func(own *fsm.View) error {
+		doc, err := own.Document()
+		if err != nil {
+			return err
+		}
+		if _, verified, err = mirror.VerifiedFrom(doc); err != nil {
+			return err
+		}
+
 		lock, err := own.Lock(region)
 		if err != nil {
 			return err
@@ -85,7 +94,10 @@ func EntriesToKeep(
 		}
 	}
 
-	// Only certified entries are pruned.
+	// Only certified entries are pruned, unless retired keys have forged the mirror's snapshot.
+	if !verified {
+		return keep, nil
+	}
 	pruned, err := mirror.Ledger().First()
 	return max(keep, pruned), err
 }

@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -102,6 +104,9 @@ type syncingVoter struct {
 	told    abroad
 	mirrors *Mirrors
 
+	awaitOwn func() error
+	vouchers certificate.AskVouchers
+
 	mu     sync.Mutex
 	stores map[string]store.Store
 }
@@ -113,6 +118,8 @@ func newSyncingVoter(t *testing.T, n *mesh, o *agingOrigin) *syncingVoter {
 		dir: filepath.Join(t.TempDir(), "a"), stores: map[string]store.Store{},
 	}
 	v.open = v.openStore
+	v.awaitOwn = func() error { return nil }
+	v.vouchers = func(int64, *checkpoint.Checkpoint, func(certificate.Voucher) bool) {}
 	v.free = func() (int64, error) { return 1 << 40, nil }
 	return v
 }
@@ -165,6 +172,10 @@ func (v *syncingVoter) setAside(dir string) error {
 func (v *syncingVoter) configure(cfg *MirrorsConfig) {
 	cfg.Own = v.own.m
 	cfg.OwnRegion = "b"
+	cfg.AwaitOwn = func(context.Context) error { return v.awaitOwn() }
+	cfg.Vouchers = func(_ context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+		v.vouchers(version, point, take)
+	}
 	cfg.Sync = v.stateSync
 	cfg.Certificate = v.origin.certificate
 	cfg.Open = func(string) (MirrorReplica, error) {

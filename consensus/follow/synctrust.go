@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 )
 
@@ -30,7 +29,7 @@ func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, err
 	return client, cfg.inform(ctx, client)
 }
 
-// inform tells the light client of a mirror about the documents in all ledgers, and about this region's last vote.
+// inform tells the light client of a mirror about the documents in all ledgers, and lets it ask for vouchers.
 func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
 	if err := fsm.WithView(cfg.Own, client.FollowLedger); err != nil {
@@ -42,6 +41,12 @@ func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 		_ = c.set.Of(region).Read(client.FollowLedger)
 	}
 
+	return c.allowVouchers(ctx, client)
+}
+
+// allowVouchers calls [certificate.Client.ForVote] for this mirror.
+func (c *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
+	cfg := &c.set.cfg
 	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
 	if err != nil {
 		return err
@@ -51,12 +56,10 @@ func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 		return err
 	}
 
-	client.ForVote(cfg.OwnRegion, vote.Document, func(point *checkpoint.Checkpoint) []federation.Endorsement {
-		if cfg.Vouchers == nil {
-			return nil
-		}
-		return cfg.Vouchers(ctx, point)
-	})
+	ask := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+		cfg.Vouchers(ctx, version, point, take)
+	}
+	client.ForVote(cfg.OwnRegion, vote.Document, ask)
 	return nil
 }
 
@@ -66,7 +69,7 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 	// A voter that was offline trusts keys that its region may have retired long ago.
 	if await := a.follower.cfg.awaitOwn; await != nil {
 		if err := await(ctx); err != nil {
-			return fmt.Errorf("ask this region for its latest federation document: %w", err)
+			return err
 		}
 	}
 
@@ -94,11 +97,7 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 	return errors.Join(err, imported.Close())
 }
 
-// voucherGrace is how long a retired certificate is not held against the peers that offer it.
-const voucherGrace = 30 * time.Second
-
-// awaitsVouchers reports whether a refused snapshot may soon be accepted. Right after a change of keys, the regions
-// that can vouch for it may still be importing it themselves.
+// awaitsVouchers reports whether a refused snapshot is still within [voucherGrace].
 func (f *Follower) awaitsVouchers(refusal error) bool {
 	if !errors.Is(refusal, certificate.ErrRetired) {
 		return false
@@ -126,6 +125,12 @@ func (f *Follower) blameSnapshots() error {
 	}
 	if !refused.Most() {
 		return nil
+	}
+
+	// Missing vouchers prove nothing against the region.
+	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](f.untrusted); ok {
+		refused.Code = RefusedUnproven
+		refused.Unverified = unvouched.State
 	}
 
 	refused.Detail = cut(f.untrusted.Error())

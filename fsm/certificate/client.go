@@ -66,7 +66,7 @@ type Client struct {
 	// wasAlone is true if the client trusted a single region before the last change. See [fsm.Adoption.CheckStep].
 	wasAlone bool
 
-	voter pendingVote
+	voter votingRegion
 }
 
 // NewClient returns a client that trusts a document. The document must come from the user or from the node's own

@@ -60,8 +60,8 @@ func TestEveryKindOfRecordHasARule(t *testing.T) {
 		inTheFile  = "keyState keyRecord keyDocument"
 		derived    = "keySession keyActivity keyRow keyStep keyNamed keyEpoch"
 		ofItsSeal  = "keySeal keyFirstSeal keyAttest keyCertificate keyMeta keyImport"
-		emptyAtIt  = "keyPending"
-		onlyVoters = "keyWithheld keyLock keyTaken keyEvidence"
+		emptyAtIt  = "keyPending keyVerified"
+		onlyVoters = "keyWithheld keyLock keyTaken keyEvidence keyConfirmed"
 	)
 	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsSeal, emptyAtIt, onlyVoters}, " "))
 

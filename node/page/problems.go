@@ -387,6 +387,11 @@ func (s *regionView) federationProblems() (list []Problem) {
 				"The other regions no longer attest its records. Earlier certificates stay valid.",
 				"Send its agents to another region, and ask its operators whether somebody restored a backup or "+
 					"has their key.")
+		case other.Unverified != "":
+			add(now, "This region cannot verify the state of region "+other.Region,
+				"It does not attest that ledger, because too few regions vouch for its snapshot.",
+				"Bring back the regions that are down. If that does not help, follow the runbook "+
+					"\"A state is unverified\".")
 		case other.Unproven:
 			add(now, "This region cannot prove that the ledger of region "+other.Region+" extends what it cosigned",
 				"It does not attest that ledger.",

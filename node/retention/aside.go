@@ -136,6 +136,24 @@ func (a *Aside) Bytes(region string) int64 {
 	return 0
 }
 
+// visitsMax bounds the work of [Aside.VisitLatest]. The latest stores may be empty ones that state sync has replaced.
+const visitsMax = 3
+
+// VisitLatest calls visit with the directories of a region's latest stores, and returns all its errors. No other caller
+// opens or deletes a store meanwhile.
+func (a *Aside) VisitLatest(ctx context.Context, region string, visit func(dir string) error) error {
+	return a.use(ctx, func(stores []asideStore) (err error) {
+		visits := 0
+		for _, store := range slices.Backward(stores) {
+			if store.region == region && visits < visitsMax {
+				visits++
+				err = errors.Join(err, visit(a.path(store.name)))
+			}
+		}
+		return err
+	})
+}
+
 // Purge deletes all stores of a region, whatever their age, and returns what it has deleted. Only an operator may
 // order that.
 func (a *Aside) Purge(ctx context.Context, region string) (wire.SetAside, error) {

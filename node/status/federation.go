@@ -514,6 +514,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			AgeMillis:  st.Age.Milliseconds(),
 			Refused:    st.Refused,
 			Rebuilt:    st.Rebuilt,
+			Unverified: st.Unverified.String(),
 		}
 		if st.Seal != nil {
 			status.Seal = sealStatus(st.Seal)
@@ -524,6 +525,9 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 		if st.Blame != nil {
 			status.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
 			status.Unproven = st.Blame.Code == follow.RefusedUnproven
+		}
+		if status.Unverified != "" {
+			status.Unproven = true
 		}
 
 		// After a restart, only the mirror has a certificate of a region that is down.

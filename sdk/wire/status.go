@@ -270,8 +270,10 @@ type RegionStatus struct {
 	CertificateVersion int64 `json:"certificate_version,omitempty"`
 	// SIZE:ROOT of this region's lock on it, which every further vote must extend; only voters know it
 	Lock string `json:"lock,omitempty"`
-	// this region cannot compare its ledger with the lock, and may need a confirmation by its operators
+	// this region cannot compare its ledger with the lock, or cannot verify its state; that may need a confirmation
 	Unproven bool `json:"unproven,omitempty"`
+	// SIZE:ROOT:STATE of the state from a snapshot for which too few regions vouch
+	Unverified string `json:"unverified,omitempty"`
 	// this region has prepared to readmit it, and casts no votes for it until the next federation document
 	Frozen bool `json:"frozen,omitempty"`
 }

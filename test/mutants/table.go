@@ -1,7 +1,7 @@
 package main
 
-// mutants returns one mutant for each invariant of docs/design/safety.md, and one for its rule of deletion. If a
-// leader checks in advance what the state machine enforces, both checks are disabled.
+// mutants returns one mutant for each invariant of docs/design/safety.md, and for its rules on imported states and
+// deletion. If a leader checks in advance what the state machine enforces, both checks are disabled.
 func mutants() []mutant {
 	return []mutant{
 		{
@@ -61,6 +61,11 @@ func mutants() []mutant {
 				"if false {",
 			}},
 			tests: []string{"./consensus/follow", "./sim", "-run", "Lock|Snapshot|Away"},
+		},
+		{
+			name:  "imported states: a verification outlives its keys",
+			edits: []edit{{"fsm/snapshot_verification.go", "verification.Version >= doc.KeysSince()", "true"}},
+			tests: []string{"./consensus/follow", "-run", "Verif"},
 		},
 		{
 			name: "deletion: the node's own retention period is ignored",

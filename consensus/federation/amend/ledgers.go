@@ -28,6 +28,32 @@ func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (va
 	return value, err
 }
 
+var errUnverified = errors.New("the mirror's imported state is not verified under the active keys")
+
+// checkVerified returns an error if a mirror's state may be forged. Such a state can contain any report or approval,
+// because only a replay checks their signatures.
+func checkVerified(mirror *fsm.View, doc *federation.Document) error {
+	_, verified, err := mirror.VerifiedFrom(doc)
+	if err == nil && !verified {
+		return errUnverified
+	}
+	return err
+}
+
+// queryVerified is [query] for a value that does not verify itself. doc is the active document.
+func queryVerified[T any](
+	l Ledgers, doc *federation.Document, region string, read func(*fsm.View) (T, error),
+) (T, error) {
+	return query(l, region, func(v *fsm.View) (none T, err error) {
+		if region != l.Region {
+			if err := checkVerified(v, doc); err != nil {
+				return none, err
+			}
+		}
+		return read(v)
+	})
+}
+
 // Federation reads the votes on the next document from the ledgers of all regions.
 func (l Ledgers) Federation() (*Federation, error) {
 	votes := &Federation{
@@ -72,6 +98,11 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	f.Versions[region] = d.Version
 	switch {
 	case d.Version == f.Document.Version && d.Digest() == f.Document.Digest():
+		if region != f.Region {
+			if err := checkVerified(v, f.Document); err != nil {
+				return err
+			}
+		}
 		f.Choices[region], err = v.Choice()
 	case d.Version > f.Document.Version && f.Decided == nil:
 		var decided *federation.Decision

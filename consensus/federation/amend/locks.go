@@ -154,7 +154,7 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 			needed = len(doc.Regions)
 		}
 
-		first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
+		first, err := queryVerified(l, doc, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
 		if err == nil && first.Outcome.Document == doc.Version {
 			began++
 		}
@@ -186,7 +186,7 @@ func newHandover(before, doc *federation.Document) *handover {
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
-		if r, err := query(l, name, (*fsm.View).LockReport); err == nil {
+		if r, err := queryVerified(l, h.doc, name, (*fsm.View).LockReport); err == nil {
 			h.add(r)
 		}
 	}

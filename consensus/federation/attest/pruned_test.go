@@ -115,3 +115,44 @@ func (w *world) pruneEverywhere(origin *node) {
 		w.check(m.Prune(w.t.Context(), m.Size()))
 	}
 }
+
+func TestAnImportedMirrorVotesOnlyFromItsVerifiedSealOn(t *testing.T) {
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited), 1)
+	origin := w.nodes["a-1"]
+	voter := w.nodes["d-1"]
+	for range 2 {
+		origin.zone.sealed(w, 1)
+		w.followAndVote("a", 1000)
+	}
+	votes := func() int {
+		lock, err := fsm.Query(voter.m, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("a") })
+		w.check(err)
+		return len(lock.Votes)
+	}
+	before := votes()
+
+	// The world lists the seals of each mirror from the first one on, which an import lacks.
+	mirror := testregion.Imported(t, "a", origin.m)
+	w.sources[mirror] = sourceOf(w, voter.mirrors["a"].m)
+	w.sources[mirror].m = mirror
+	voter.mirrors["a"].m = mirror
+
+	w.nodes["c-1"].crash()
+	for range 2 {
+		origin.zone.sealed(w, 1)
+		w.followAndVote("a", 1000)
+	}
+	if got := votes() - before; got != 0 {
+		t.Fatalf("the unverified mirror has caused %d votes", got)
+	}
+
+	w.check(mirror.RecordVerification(fsm.Verification{Version: 1, Size: origin.m.Size()}))
+	voter.step(attest.Executed{Origin: "a"})
+	w.followAndVote("a", 1000)
+
+	attested := origin.att.Status().Size == origin.m.Size()
+	if got := votes() - before; got != 1 || !attested || strings.Contains(w.out.String(), "ALARM") {
+		t.Errorf("got %d votes, want one that certifies the last seal, and no alarm; the last events:\n%s",
+			got, last(w.out.String(), 12))
+	}
+}

@@ -140,6 +140,14 @@ func (m *Machine) recordEvidence(r *region) {
 // voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
 // seal can be certified.
 func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
+	verifiedFrom, verified, err := mirror.VerifiedFrom(m.cfg.Document)
+	if err != nil {
+		return err
+	}
+	if !verified {
+		return m.awaitVerification(origin)
+	}
+
 	executed, err := mirror.Ledger().Size()
 	if err != nil {
 		return err
@@ -151,10 +159,11 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 		return err
 	}
 	certified = max(certified, origin.certified.Size)
-	origin.notes = slices.DeleteFunc(origin.notes, func(n signed) bool { return n.Size <= certified })
+	votableFrom := max(certified+1, verifiedFrom)
+	origin.notes = slices.DeleteFunc(origin.notes, func(n signed) bool { return n.Size < votableFrom })
 
 	// The region does not sign what it sealed under an earlier document any more.
-	leastSize := max(origin.votedSize()+1, certified+1, origin.lock.Size)
+	leastSize := max(origin.votedSize()+1, votableFrom, origin.lock.Size)
 	number, err := mirror.SealUnder(m.cfg.Document.Version, leastSize)
 	if err != nil {
 		return err
@@ -172,6 +181,15 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 		return m.advanceLock(origin, mirror)
 	}
 	return m.voteOnNotes(origin, mirror, seal, executed)
+}
+
+// awaitVerification casts no vote, because the state of the mirror may be false. That usually lasts only seconds, so
+// it refuses a checkpoint only if the mirror has reported a problem.
+func (m *Machine) awaitVerification(origin *region) error {
+	if origin.diverged == nil || len(origin.notes) == 0 {
+		return nil
+	}
+	return m.refuse(origin, &origin.notes[0].Checkpoint, origin.diverged.Code, origin.diverged.Detail)
 }
 
 // advanceLock proposes to move a lock that is older than the mirror's horizon to the mirror's certificate. That happens

@@ -2,7 +2,6 @@ package mirrorquery
 
 import (
 	"context"
-	"crypto/ed25519"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -24,15 +23,16 @@ import (
 type voterOfC struct {
 	*Service
 
-	own, mirror *testregion.Region
-	seals       []*checkpoint.Checkpoint
+	own    *testregion.Region
+	mirror *fsm.Machine
+	seals  []*checkpoint.Checkpoint
 }
 
 func newVoterOfC(t testing.TB) *voterOfC {
-	v := &voterOfC{mirror: testregion.NewForgetful(t, "b")}
-	v.own = testregion.New(t, v.mirror.Fed, "c")
+	origin := testregion.NewForgetful(t, "b")
+	v := &voterOfC{own: testregion.New(t, origin.Fed, "c"), mirror: origin.Machine}
 	for sessions := range 3 {
-		v.seals = append(v.seals, v.mirror.CertifiedDay(1+sessions).Checkpoint())
+		v.seals = append(v.seals, origin.CertifiedDay(1+sessions).Checkpoint())
 	}
 
 	v.Service = &Service{Region: "c", CosignKey: func() (pci.Signer, error) { return v.own.Fed.Cosign["c"], nil }}
@@ -43,7 +43,7 @@ func newVoterOfC(t testing.TB) *voterOfC {
 		case v.mirror == nil:
 			return fsm.ErrNoState
 		}
-		return fsm.WithView(v.mirror.Machine, read)
+		return fsm.WithView(v.mirror, read)
 	}
 	return v
 }
@@ -57,42 +57,6 @@ func (v *voterOfC) vote(t testing.TB, point *checkpoint.Checkpoint) {
 	v.own.Apply(fsm.EncodeVote("b", point.Document, note, nil))
 }
 
-func (v *voterOfC) wantVoucher(t *testing.T, name string, point *checkpoint.Checkpoint, want bool) {
-	t.Helper()
-	public := v.own.Fed.Cosign["c"].Public()
-	signature, err := v.vouch(point.Body())
-	if valid := err == nil && ed25519.Verify(public[:], certificate.VoucherText(point), signature); valid != want {
-		t.Errorf("%s: a valid voucher: %t (%v), want %t", name, valid, err, want)
-	}
-}
-
-func withOtherState(point *checkpoint.Checkpoint) *checkpoint.Checkpoint {
-	other := *point
-	other.State[0]++
-	return &other
-}
-
-func TestAVoterVouchesOnlyForStatesOfItsRegion(t *testing.T) {
-	v := newVoterOfC(t)
-	v.wantVoucher(t, "before any vote", v.seals[0], false)
-
-	v.vote(t, v.seals[1])
-	v.wantVoucher(t, "an earlier seal of the mirror", v.seals[0], true)
-	v.wantVoucher(t, "another state", withOtherState(v.seals[0]), false)
-
-	own := v.own.CertifiedDay(1).Checkpoint()
-	v.wantVoucher(t, "an own seal", own, true)
-	v.wantVoucher(t, "an own seal with another state", withOtherState(own), false)
-
-	v.mirror = nil
-	v.wantVoucher(t, "the vote, without a mirror", v.seals[1], true)
-	v.wantVoucher(t, "an earlier seal, without a mirror", v.seals[0], false)
-
-	misled := newVoterOfC(t)
-	misled.vote(t, withOtherState(misled.seals[1]))
-	misled.wantVoucher(t, "a mirror that differs from the vote", misled.seals[0], false)
-}
-
 // TestLiarsAndSilentVotersHideNoProof: the liar answers first, and the third voter never does.
 func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -101,18 +65,18 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 		honest.vote(t, seals[2])
 
 		nodes := testhosts.InMemory(t, 5, 0).Nodes
-		serve := func(n *testhosts.Node, delay time.Duration, answer func(*request) (*response, error)) {
+		serve := func(n *testhosts.Node, delay time.Duration, answer func(context.Context, *request) (*response, error)) {
 			server := p2p.Serve(n.Host, n.Access, p2p.ProtocolMirror, p2p.Limits{},
 				func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 					select {
 					case <-time.After(delay):
 					case <-ctx.Done():
 					}
-					return answer(req)
+					return answer(ctx, req)
 				})
 			t.Cleanup(func() { _ = server.Close() })
 		}
-		lie := func(*request) (*response, error) {
+		lie := func(context.Context, *request) (*response, error) {
 			return &response{Proof: make(tlog.TreeProof, 2), Signature: []byte("short")}, nil
 		}
 		serve(nodes[1], 0, lie)
@@ -134,8 +98,15 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 		if proof, found := asker.Proof(t.Context(), "b", first, last); found {
 			t.Errorf("got the proof %v between two forks", proof)
 		}
-		if vouchers := asker.Vouchers(t.Context(), seals[1]); len(vouchers) != 1 || vouchers[0].Region != "c" {
-			t.Errorf("got the vouchers %+v, want only that of c", vouchers)
+
+		var vouching []string
+		began := time.Now()
+		asker.Vouchers(t.Context(), 1, seals[1], func(voucher certificate.Voucher) bool {
+			vouching = append(vouching, voucher.Region)
+			return voucher.Basis == certificate.ActiveKeys
+		})
+		if took := time.Since(began); !slices.Equal(vouching, []string{"b", "c"}) || took >= queryTimeout {
+			t.Errorf("got vouchers of %q in %v, want those of b and c without waiting for d", vouching, took)
 		}
 	})
 }
@@ -151,7 +122,7 @@ func FuzzAnswer(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, body []byte, from, to int64) {
 		heads := [2]fsm.TreeHead{{Size: from, Root: seals[0].Root}, {Size: to, Root: seals[1].Root}}
-		res, err := service.answer(&request{Checkpoint: body, Origin: "b", Heads: heads})
+		res, err := service.answer(t.Context(), &request{Version: 1, Checkpoint: body, Origin: "b", Heads: heads})
 
 		isSealed := func(c *checkpoint.Checkpoint) bool { return string(c.Body()) == string(body) }
 		if err == nil && res.Signature != nil && !slices.ContainsFunc(seals, isSealed) {

@@ -92,7 +92,7 @@ hidden byte k, seal;
 
 /* ---- What a region signs ---- */
 
-/* The level of a verification or a vote that was made under the key set "under". */
+/* The basis of a verification or a vote that was made under the key set "under". */
 #ifdef TRUST_SURVIVES
 #define IS_ACTIVE(under) ((under) > 0)
 #else

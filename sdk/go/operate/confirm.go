@@ -18,3 +18,15 @@ func ConfirmCheckpoint(policy *client.Policy, origin *client.RegionStatus, check
 		"checkpoint": checkpoint.String(),
 	}}
 }
+
+// ConfirmState makes the region vouch for a state of another region, which the operators have verified themselves. It
+// replaces their last such confirmation, and does not move the lock.
+//
+// The region denies the action if the federation document has changed since policy was read.
+func ConfirmState(policy *client.Policy, origin string, state fsm.StateID) Action {
+	return Action{Name: action.RegionConfirm, Data: map[string]any{
+		"document": policy.DocumentDigest,
+		"origin":   origin,
+		"state":    state.String(),
+	}}
+}

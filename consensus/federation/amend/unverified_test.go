@@ -1,0 +1,83 @@
+package amend_test
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// importMirrors gives region a imported mirrors of all other regions. They are unverified until verify is called.
+func (c *cluster) importMirrors() (verify func()) {
+	ledgers := map[string]*fsm.Machine{"a": c.regions["a"].Machine}
+	others := c.fed.Document.RegionNames()[1:]
+	for _, name := range others {
+		origin := c.regions[name]
+		seal := origin.Seal()
+		origin.Apply(fsm.EncodeCertify(seal.Number, testregion.Certify(c.t, c.fed, seal.Checkpoint())))
+		ledgers[name] = testregion.Imported(c.t, name, origin.Machine)
+	}
+
+	c.regions["a"].offline = false
+	c.regions["a"].driver.Ledgers.Read = func(region string, read func(*fsm.View) error) error {
+		return fsm.WithView(ledgers[region], read)
+	}
+
+	return func() {
+		for _, name := range others {
+			if err := ledgers[name].RecordVerification(fsm.Verification{Version: c.fed.Document.Version}); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+	}
+}
+
+func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
+	for name, begin := range map[string]func(*testing.T) *cluster{
+		"by its report": func(t *testing.T) *cluster {
+			c := newCluster(t, 4)
+			c.regions["a"].offline = true
+			c.change(fsmtest.Stricter)
+			return c
+		},
+		"by its genesis": func(t *testing.T) *cluster { return newCluster(t, 4, fsmtest.Later(2)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := begin(t)
+			wantTaken := func(want bool) {
+				t.Helper()
+				c.settle()
+
+				a := c.regions["a"]
+				if taken, err := a.View().LocksTaken(); err != nil || taken != want || a.Machine.InForce().Version != 2 {
+					t.Errorf("region a has version %d, and has taken over the locks: %t (%v); want 2 and %t",
+						a.Machine.InForce().Version, taken, err, want)
+				}
+			}
+
+			verify := c.importMirrors()
+			wantTaken(false)
+			verify()
+			wantTaken(true)
+		})
+	}
+}
+
+func TestAnUnverifiedMirrorApprovesNoDocument(t *testing.T) {
+	c := newCluster(t, 4)
+	c.approve(fsmtest.Stricter)
+	verify := c.importMirrors()
+
+	a := c.regions["a"]
+	a.driver.Poll(t.Context(), a)
+	if a.commands > 0 {
+		t.Error("region a has prepared a document because of approvals in unverified mirrors")
+	}
+
+	verify()
+	a.driver.Poll(t.Context(), a)
+	if a.commands == 0 {
+		t.Error("region a does not prepare the document after its mirrors are verified")
+	}
+}

@@ -1,0 +1,194 @@
+package follow
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// This file verifies the state of an imported mirror, at first and after each change of keys; see "Imported states" in
+// docs/design/safety.md. Until then the mirror keeps following its region, because it may reach a certificate that way.
+
+const (
+	verifyInterval = time.Second // between two checks for new keys; doubled after each failed verification
+	verifyRetryMax = 30 * time.Second
+
+	// voucherGrace is how long missing vouchers raise no alarm. Right after a change of keys, the other regions may
+	// still be adopting the document or importing a snapshot.
+	voucherGrace = 30 * time.Second
+)
+
+// verifier verifies the state of one open mirror.
+type verifier struct {
+	mirror  *Mirror
+	replica *storedMirror
+
+	failures int  // in a row
+	waiting  lack // since when the mirror has been unverified at its present certificate
+}
+
+// newVerifier returns nil if the replica was replayed from entry 0.
+func (c *Mirror) newVerifier(replica MirrorReplica) *verifier {
+	stored, hasStore := replica.(*storedMirror)
+	if !hasStore {
+		return nil
+	}
+
+	list, err := fsm.Query(replica, (*fsm.View).Verifications)
+	if err == nil && list.VersionAt(0) == fsm.AnyVersion {
+		return nil
+	}
+	return &verifier{mirror: c, replica: stored}
+}
+
+// startVerifier keeps a replica verified. Call stop before the replica is closed.
+func (c *Mirror) startVerifier(ctx context.Context, replica MirrorReplica) (stop func()) {
+	verifier := c.newVerifier(replica)
+	if verifier == nil {
+		return func() {}
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	var task periodic.Task
+	task.Start(0, func() time.Duration { return verifier.poll(ctx) })
+
+	return func() {
+		cancel()
+		task.Stop()
+	}
+}
+
+// poll verifies the state if necessary, and returns the delay until the next call.
+func (v *verifier) poll(ctx context.Context) time.Duration {
+	err := recovering(func() error { return v.verify(ctx) })
+	if err == nil {
+		v.failures = 0
+		v.waiting = lack{}
+		return verifyInterval
+	}
+
+	v.mirror.set.cfg.Logger.Debug("the state of a mirror is not verified yet", "mirror_of", v.mirror.region, "error", err)
+	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok && ctx.Err() == nil {
+		v.report(unvouched)
+	}
+
+	v.failures++
+	return periodic.Backoff(verifyInterval, verifyRetryMax, v.failures)
+}
+
+// verify returns nil if the mirror has a verification under the active keys of this node's region, or has just got one.
+func (v *verifier) verify(ctx context.Context) error {
+	cfg := &v.mirror.set.cfg
+	doc, verified, err := v.mirror.isVerified(v.replica)
+	if err != nil || verified {
+		return err
+	}
+
+	size, err := v.verifySeal(ctx, doc)
+	if err != nil {
+		return err
+	}
+
+	// The argument counts regions that were late, not voters. So the region itself must still have had these keys
+	// after the signatures arrived.
+	if err := v.mirror.awaitOwn(ctx); err != nil {
+		return err
+	}
+	latest, err := fsm.Query(cfg.Own, (*fsm.View).Document)
+	if err != nil {
+		return err
+	}
+	if latest.KeysSince() != doc.KeysSince() {
+		return certificate.ErrRetired
+	}
+
+	if err := v.replica.RecordVerification(fsm.Verification{Version: doc.Version, Size: size}); err != nil {
+		return err
+	}
+
+	cfg.Logger.Info("the imported state of a mirror is verified under the active keys",
+		"mirror_of", v.mirror.region, "size", size, "version", doc.Version)
+	v.mirror.note(func(st *MirrorStatus) { st.Unverified = fsm.StateID{} })
+	cfg.OnOpened(v.mirror.region)
+	return nil
+}
+
+// verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc.
+func (v *verifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
+	var certified, last *fsm.Seal
+	var note []byte
+	err = fsm.WithView(v.replica, func(mirror *fsm.View) error {
+		var err1, err2 error
+		certified, note, err1 = mirror.NewestCertificate()
+		last, err2 = mirror.LastSeal()
+		return errors.Join(err1, err2)
+	})
+	if err != nil {
+		return 0, err
+	}
+
+	// The client gets no documents from mirrors, because retired keys can forge a chain to any version.
+	client := certificate.NewClient(doc)
+	if err := v.mirror.allowVouchers(ctx, client); err != nil {
+		return 0, err
+	}
+
+	_, err = client.Verify(note)
+	if err == nil {
+		return certified.Size, nil
+	}
+
+	// The mirrors of other regions may begin, or be verified, only after that certificate.
+	if last.Size > certified.Size && client.VerifyState(last.Checkpoint()) == nil {
+		return last.Size, nil
+	}
+	return 0, err
+}
+
+// report raises the alarm once the vouchers for one state have been missing for voucherGrace.
+func (v *verifier) report(unvouched *certificate.UnvouchedError) {
+	size := unvouched.State.Head.Size
+	if v.waiting.size != size {
+		v.waiting = lack{since: time.Now(), size: size}
+	}
+	if time.Since(v.waiting.since) < voucherGrace {
+		return
+	}
+
+	v.mirror.note(func(st *MirrorStatus) { st.Unverified = unvouched.State })
+	v.mirror.set.cfg.OnRefused(&Refused{
+		Origin:   v.mirror.region,
+		Index:    size,
+		Code:     RefusedUnproven,
+		Detail:   cut("this region's mirror started from a snapshot, and " + unvouched.Error()),
+		Agreeing: 1,
+		Peers:    1,
+	})
+}
+
+// isVerified returns the active document of this node's region, and whether a replica is verified under its keys.
+func (c *Mirror) isVerified(replica MirrorReplica) (doc *federation.Document, verified bool, err error) {
+	if doc, err = fsm.Query(c.set.cfg.Own, (*fsm.View).Document); err != nil {
+		return nil, false, err
+	}
+
+	err = fsm.WithView(replica, func(mirror *fsm.View) (err error) {
+		_, verified, err = mirror.VerifiedFrom(doc)
+		return err
+	})
+	return doc, verified, err
+}
+
+// awaitOwn waits until this voter has the latest document of its region.
+func (c *Mirror) awaitOwn(ctx context.Context) error {
+	if err := c.set.cfg.AwaitOwn(ctx); err != nil {
+		return fmt.Errorf("ask this region for its latest federation document: %w", err)
+	}
+	return nil
+}

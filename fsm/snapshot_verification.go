@@ -1,0 +1,137 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+)
+
+// A mirror that starts from a snapshot takes its state from signatures. Its region may have missed the retirement of
+// those keys, and cannot know that at the time. So the state must be verified again after each change of keys; see
+// "Imported states" in docs/design/safety.md. This file has the records for that.
+
+// AnyVersion is the [Verification.Version] of a state that does not depend on signatures, and so never expires.
+const AnyVersion = math.MaxInt64
+
+// Verification records that the light client has verified the state of a mirror at a seal. It covers that seal and all
+// later ones. It does not cover earlier ones, because a later entry can overwrite a false record.
+type Verification struct {
+	_       struct{} `cbor:",toarray"`
+	Version int64    // of the federation document that was active in this node's region
+	Size    int64    // of the seal
+}
+
+// Verifications has the latest verifications of a mirror, oldest first.
+type Verifications []Verification
+
+// verificationsMax is enough for the active keys and the previous ones.
+const verificationsMax = 2
+
+// VersionAt returns the latest version under which the state at a seal was verified, or 0.
+func (list Verifications) VersionAt(size int64) (version int64) {
+	for _, verification := range list {
+		if verification.Size <= size {
+			version = max(version, verification.Version)
+		}
+	}
+	return version
+}
+
+// Verifications returns the verifications of a mirror. One that was replayed from entry 0 has [AnyVersion].
+func (v *View) Verifications() (list Verifications, err error) {
+	_, err = v.snap.Get([]byte{keyImport})
+	if errors.Is(err, ErrNotFound) {
+		return Verifications{{Version: AnyVersion}}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	_, err = loadVersioned(v.enc, v.snap, []byte{keyVerified}, &list)
+	return list, err
+}
+
+// VerifiedFrom returns the size from which a mirror's states are verified under the keys of a document. If ok is false,
+// use only data from the mirror that verifies itself, such as a consistency proof.
+func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err error) {
+	list, err := v.Verifications()
+	if err != nil {
+		return 0, false, err
+	}
+
+	for _, verification := range list {
+		if verification.Version >= doc.KeysSince() {
+			return verification.Size, true, nil
+		}
+	}
+	return 0, false, nil
+}
+
+// RecordVerification adds a verification to an imported mirror, and syncs the store. The caller must have verified that
+// seal. Any goroutine may call it. Once the machine is closed, it returns [ErrNoState].
+func (m *Machine) RecordVerification(verification Verification) error {
+	_, err := m.commitBatch(func(v *View, txn *store.Txn) (more bool, err error) {
+		list, err := v.Verifications()
+		if err != nil {
+			return false, err
+		}
+
+		list = append(list, verification)
+		list = list[max(0, len(list)-verificationsMax):]
+		return false, saveVersioned(v.enc, txn, []byte{keyVerified}, &list)
+	})
+	if err != nil {
+		return err
+	}
+
+	// A lost record cannot be repeated once the keys have changed again.
+	return m.st.Sync()
+}
+
+// StateID identifies a ledger's entries and the state that they lead to. The zero value identifies nothing.
+type StateID struct {
+	_     struct{} `cbor:",toarray"`
+	Head  TreeHead
+	State [32]byte // the state commitment
+}
+
+// stateIDBytesMax is the length of the longest [StateID.String].
+const stateIDBytesMax = treeHeadBytesMax + 1 + 64
+
+// StateIDOf returns the state that a checkpoint names.
+func StateIDOf(c *checkpoint.Checkpoint) StateID { return StateID{Head: HeadOf(c), State: c.State} }
+
+// String returns "SIZE:ROOT:STATE" with both hashes in hexadecimal, or "" for the zero value.
+func (id StateID) String() string {
+	if id.Head.Size == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s:%x", id.Head, id.State)
+}
+
+// ParseStateID reads a non-empty result of [StateID.String]. It accepts no other spelling.
+func ParseStateID(text string) (StateID, error) {
+	var id StateID
+	colon := strings.LastIndexByte(text, ':')
+	id.Head, _ = ParseTreeHead(text[:max(colon, 0)]) // the size is 0 after an error
+
+	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
+		return StateID{}, fmt.Errorf(
+			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits", text)
+	}
+	return id, nil
+}
+
+func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, origin...) }
+
+// ConfirmedState returns the state of an origin that this region's operators confirmed last, or the zero value.
+func (v *View) ConfirmedState(origin string) (id StateID, err error) {
+	_, err = loadVersioned(v.enc, v.snap, confirmedKey(origin), &id)
+	return id, err
+}
