@@ -286,7 +286,7 @@ func (w *World) wantSnapshotAlarm(t *testing.T, by, about string) {
 	defer w.Auditor.mu.Unlock()
 
 	alarm := w.Auditor.raised[accusation{attest.AlarmUnproven, by, about}]
-	if !strings.Contains(fmt.Sprint(alarm), snapshots.ErrUntrusted.Error()) {
+	if !strings.Contains(fmt.Sprint(alarm), "too few regions vouch") {
 		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.raised, by, about)
 	}
 }

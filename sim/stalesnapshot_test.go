@@ -10,6 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	snapshots "github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -105,7 +107,10 @@ func (w *World) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 	if status.Unverified == "" || status.Diverged != "" {
 		t.Fatalf("got the status %+v, want an unverified state and no divergence", status)
 	}
-	w.confirm(t, region, origin, map[string]any{"state": status.Unverified})
+
+	state, err := fsm.ParseStateID(status.Unverified)
+	noError(t, err)
+	w.confirm(t, region, origin, operate.ConfirmState(&client.Policy{}, origin, state).Data)
 }
 
 // The operators choose the kept entries before a writes its next snapshot, and a offers only the latest one.

@@ -124,8 +124,10 @@ func showLock(cmd *cobra.Command, origin *client.RegionStatus) error {
 func (opts *regionLockOptions) confirmState(
 	cmd *cobra.Command, region *client.Client, origin *client.RegionStatus, state fsm.StateID,
 ) error {
+	// The region vouches for whatever is confirmed, so a typo must not get that far.
 	if state.String() != origin.Unverified {
-		note(cmd, "WARNING: this node is not waiting for that state of region %s.", origin.Region)
+		return fmt.Errorf("nothing changed, because this node is not waiting for that state: "+
+			"compare it with the line \"unverified\" of `bizra region lock %s`", origin.Region)
 	}
 
 	question := fmt.Sprintf("Have you verified that the first %d entries of region %s lead to this state?",

@@ -166,7 +166,7 @@ func (v *verifier) report(unvouched *certificate.UnvouchedError) {
 		Origin:   v.mirror.region,
 		Index:    size,
 		Code:     RefusedUnproven,
-		Detail:   cut("this region's mirror started from a snapshot, and " + unvouched.Error()),
+		Detail:   cut(unvouched.Error()),
 		Agreeing: 1,
 		Peers:    1,
 	})

@@ -45,11 +45,17 @@ func (a *syncAttempt) fetchSnapshot(ctx context.Context, p peer.ID) error {
 	if resumed || unfit || errors.Is(err, certificate.ErrRetired) {
 		why.reason = leftBehind
 	}
+
+	// The rest of that error calls the snapshot invalid, which operators would take for a forgery.
+	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok {
+		why.err = unvouched
+	}
+
 	if errors.Is(err, snapshot.ErrUntrusted) && !resumed {
 		if !a.follower.awaitsVouchers(err) {
 			why.claim = snapshotClaim()
 		}
-		a.follower.untrusted = err
+		a.follower.untrusted = why.err
 		a.follower.snapshotFailed = true
 	}
 	return errors.Join(why, file.Truncate(0), a.closeStore(), a.remove(folderImporting))

@@ -1,10 +1,12 @@
 package certificate
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
@@ -50,7 +52,8 @@ type UnvouchedError struct {
 }
 
 func (e *UnvouchedError) Error() string {
-	return fmt.Sprintf("too few regions vouch for its state at %d entries (only %q)", e.State.Head.Size, e.Regions)
+	return fmt.Sprintf("its state at %d entries is unverified: the keys have changed, and too few regions vouch (%s)",
+		e.State.Head.Size, cmp.Or(strings.Join(e.Regions, ", "), "none"))
 }
 
 // votingRegion describes a region that verifies a state in order to vote for its ledger.
