@@ -303,14 +303,14 @@ func firstDocument(fed *fsmtest.Federation) fsm.Adoption {
 	return fsm.Adoption{Document: fed.Document.Canonical()}
 }
 
-func chosenBy(next *fsmtest.Federation, round int64, commit bool, regions ...string) fsm.Adoption {
+func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions ...string) fsm.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: round, Commit: commit, Digest: next.Document.Digest()}
 	a := fsm.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
 	for _, name := range regions {
 		a.Decision.Endorsements = append(a.Decision.Endorsements,
 			federation.Endorsement{
 				Region:    name,
-				Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), next.Document.VoteText(v)),
+				Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), was.Document.VoteText(v)),
 			})
 	}
 	return a
@@ -320,22 +320,22 @@ func (f *forger) chosenDocuments() {
 	first := fsmtest.New(4, 1, fsmtest.Open)
 	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
-	sound := with(chosenBy(second, 1, true, "a", "b", "d"))
+	sound := with(chosenBy(first, second, 1, true, "a", "b", "d"))
 	f.add("a chosen document, with the one before", "", first, sound)
 	f.add("a chosen document, with itself", "", second, sound)
-	f.add("more endorsements than a quorum", "", first, with(chosenBy(second, 2, true, "a", "b", "c", "d")))
-	f.add("endorsements of round 0", "", first, with(chosenBy(second, 0, true, "a", "b", "c")))
-	f.add("too few endorsements", "document", first, with(chosenBy(second, 1, true, "a", "b")))
-	f.add("too few endorsements of the trusted document", "document", second, with(chosenBy(second, 1, true, "a", "b")))
-	f.add("an endorsement twice", "document", first, with(chosenBy(second, 1, true, "a", "b", "b")))
-	f.add("endorsements that only prepare", "document", first, with(chosenBy(second, 1, false, "a", "b", "c")))
+	f.add("more endorsements than a quorum", "", first, with(chosenBy(first, second, 2, true, "a", "b", "c", "d")))
+	f.add("endorsements of round 0", "", first, with(chosenBy(first, second, 0, true, "a", "b", "c")))
+	f.add("too few endorsements", "document", first, with(chosenBy(first, second, 1, true, "a", "b")))
+	f.add("too few endorsements of the trusted document", "document", second, with(chosenBy(first, second, 1, true, "a", "b")))
+	f.add("an endorsement twice", "document", first, with(chosenBy(first, second, 1, true, "a", "b", "b")))
+	f.add("endorsements that only prepare", "document", first, with(chosenBy(first, second, 1, false, "a", "b", "c")))
 	f.add("a later document without endorsements", "document", first, with(firstDocument(second)))
 	f.add("a later document without the ones before", "document", first, f.step(second))
 	f.add("another second version than the trusted one", "document", first.Next(fsmtest.Unlimited), sound)
 	f.savedBundles(first, second, sound)
 	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts())))
 	two := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
-	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(two, 1, true, "a", "b", "c")))
+	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(first, two, 1, true, "a", "b", "c")))
 }
 
 // savedBundles adds bundles that are older than the trusted document. saved is one under the second version.
@@ -458,7 +458,7 @@ func (f *forger) changedRegions() {
 	f.add("the recovery key removes a newcomer, with the document after it left", "", left, b)
 	f.add("the recovery key removes a region that the verifier relies on", "document", joined, b)
 	f.add("an operator removes a newcomer", "document", first, removed(adoptedBy(left, "a-operator", adopt, left.Adopts())))
-	f.add("a newcomer agrees to leave", "", joined, removed(chosenBy(left, 1, true, "a", "b")))
+	f.add("a newcomer agrees to leave", "", joined, removed(chosenBy(joined, left, 1, true, "a", "b")))
 }
 
 func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {

@@ -70,7 +70,7 @@ func (f *forger) trees() {
 
 	next := world.Next(fsmtest.Stricter)
 	later := testregion.Anchor(f.t, next, europe, lower)
-	later.Documents = []fsm.Adoption{firstDocument(world), chosenBy(next, 1, true, "a", "b", "c")}
+	later.Documents = []fsm.Adoption{firstDocument(world), chosenBy(world, next, 1, true, "a", "b", "c")}
 	f.addTree("three levels, with an earlier document of the root", world, later, path, 0, true)
 	f.addTree("the root's documents, with the document of the leaf", acme.Federation, later, "acme/a", 2, true)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 )
 
 // peers returns the peers from which the mirror gets entries: the known voters of its region. Only that region's ledger
@@ -118,8 +119,8 @@ func (c *Mirror) bound(v *fsm.View) (fsm.TreeHead, error) {
 // may take as much as is still free. So a region that records or starts over without end cannot stop this region or the
 // other mirrors.
 func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeBytes func() (int64, error)) string {
-	hasEvidence, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) })
-	if err == nil && hasEvidence {
+	convicted, err := fsm.Query(own, func(v *fsm.View) (bool, error) { return isConvicted(v, region) })
+	if err == nil && convicted {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}
 
@@ -138,6 +139,33 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 		return fmt.Sprintf("its mirror takes %d MiB, %d MiB are set aside, and %d MiB are free on this disk: "+
 			"make room, or run `bizra ledger purge %s`", used>>20, asideBytes>>20, free>>20, region)
 	}
+}
+
+// isConvicted reports whether this node's region has credible evidence against another one.
+//
+// Evidence against more regions than may be Byzantine suggests that retired keys have forged it. Only the mirrors can
+// bring the document that retired them, so they must keep running. The accused regions still get no votes.
+func isConvicted(own *fsm.View, region string) (bool, error) {
+	if hasEvidence, err := own.HasEvidence(region); err != nil || !hasEvidence {
+		return false, err
+	}
+
+	doc, err := own.Document()
+	if err != nil {
+		return false, err
+	}
+
+	accused := 0
+	for _, name := range doc.RegionNames() {
+		hasEvidence, err := own.HasEvidence(name)
+		if err != nil {
+			return false, err
+		}
+		if hasEvidence {
+			accused++
+		}
+	}
+	return accused <= max(1, federation.FaultsTolerated(len(doc.Regions))), nil
 }
 
 // folderBytes returns the size of the files in a folder. It ignores files that are removed meanwhile.

@@ -66,3 +66,17 @@ func TestCosignKeySignsDistinctMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestVotesAndReportsAreBoundToTheirDocument(t *testing.T) {
+	first := fsmtest.New(4, 1)
+	genuine := first.Next(fsmtest.Stricter).Document
+	forged := first.Next(fsmtest.Open).Document
+
+	vote := federation.Vote{Version: 3, Round: 1, Commit: true}
+	if text := forged.VoteText(vote); bytes.Equal(text, genuine.VoteText(vote)) {
+		t.Errorf("the vote %q is valid under two documents", text)
+	}
+	if text := forged.ReportText([32]byte{}); bytes.Equal(text, genuine.ReportText([32]byte{})) {
+		t.Errorf("the report %q is valid under two documents", text)
+	}
+}

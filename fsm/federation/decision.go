@@ -36,20 +36,21 @@ type Decision struct {
 // Any two such quorums share an honest region.
 func DecisionQuorum(n int) int { return (n+FaultsTolerated(n))/2 + 1 }
 
-// VoteText returns the text that a region signs for a vote.
+// VoteText returns the text that a region signs for a vote on the successor of this document. It includes this
+// document's digest, so a vote is worthless here if retired keys have led the region onto a forged chain.
 func (d *Document) VoteText(v Vote) []byte {
 	step := "prepare"
 	if v.Commit {
 		step = "commit"
 	}
-	return fmt.Appendf(nil, "bizra-document-vote/v1\n%s\nversion %d\nround %d\n%s %x\n",
-		d.Name, v.Version, v.Round, step, v.Digest)
+	return fmt.Appendf(nil, "bizra-document-vote/v1\n%s\nprevious %x\nversion %d\nround %d\n%s %x\n",
+		d.Name, d.Digest(), v.Version, v.Round, step, v.Digest)
 }
 
 // ReportText returns the text that a region signs for its report of locks under this document. digest is that of the
 // report.
 func (d *Document) ReportText(digest [32]byte) []byte {
-	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\nversion %d\n%x\n", d.Name, d.Version, digest)
+	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\ndocument %x\n%x\n", d.Name, d.Digest(), digest)
 }
 
 // SignedReport reports whether the list has exactly one signature, that of the region under its report of locks.

@@ -28,16 +28,28 @@ func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (va
 	return value, err
 }
 
-var errUnverified = errors.New("the mirror's imported state is not verified under the active keys")
+var (
+	errUnverified = errors.New("the mirror's imported state is not verified under the active keys")
+	errOtherChain = errors.New("the mirror has another chain of federation documents")
+)
 
-// checkVerified returns an error if a mirror's state may be forged. Such a state can contain any report or approval,
-// because only a replay checks their signatures.
+// checkVerified returns an error unless the reports and approvals in a mirror were checked with the keys of doc.
+// Retired keys can forge both an imported state and a chain of documents.
 func checkVerified(mirror *fsm.View, doc *federation.Document) error {
-	_, verified, err := mirror.VerifiedFrom(doc)
-	if err == nil && !verified {
-		return errUnverified
+	_, verified, err1 := mirror.VerifiedFrom(doc)
+	mirrored, err2 := mirror.DocumentByVersion(doc.Version)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
 	}
-	return err
+
+	switch {
+	case !verified:
+		return errUnverified
+	case mirrored.Digest() != doc.Digest():
+		return errOtherChain
+	default:
+		return nil
+	}
 }
 
 // queryVerified is [query] for a value that does not verify itself. doc is the active document.

@@ -157,6 +157,8 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 		first, err := queryVerified(l, doc, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
 		if err == nil && first.Outcome.Document == doc.Version {
 			began++
+		} else if r.Name == l.Region {
+			return false // nobody signs a first entry, so no mirror may overrule this region's own
 		}
 	}
 

@@ -81,3 +81,38 @@ func TestAnUnverifiedMirrorApprovesNoDocument(t *testing.T) {
 		t.Error("region a does not prepare the document after its mirrors are verified")
 	}
 }
+
+// Region a has the true version 2. Former voters of all other regions serve it forged ledgers.
+func TestAForgedLedgerEndsNoHandover(t *testing.T) {
+	for name, forge := range map[string]func(*testing.T, *fsmtest.Federation, string) *fsm.Machine{
+		"with another version 2": func(t *testing.T, _ *fsmtest.Federation, region string) *fsm.Machine {
+			forged := newCluster(t, 4)
+			forged.change(fsmtest.Open)
+			return forged.regions[region].Machine
+		},
+		"that begins with version 2": func(t *testing.T, active *fsmtest.Federation, region string) *fsm.Machine {
+			return testregion.New(t, active, region).Machine
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newCluster(t, 4).regions["a"]
+			a.Adopt(fsmtest.Stricter)
+
+			ledgers := map[string]*fsm.Machine{"a": a.Machine}
+			for _, region := range []string{"b", "c", "d"} {
+				ledgers[region] = forge(t, a.Fed, region)
+			}
+			a.driver.Ledgers.Read = func(region string, read func(*fsm.View) error) error {
+				return fsm.WithView(ledgers[region], read)
+			}
+
+			for range 3 {
+				a.driver.Poll(t.Context(), a)
+			}
+			if taken, err := a.View().LocksTaken(); err != nil || taken || a.commands != 1 {
+				t.Errorf("region a has taken over the locks: %t (%v), with %d commands; want only its report",
+					taken, err, a.commands)
+			}
+		})
+	}
+}

@@ -55,6 +55,7 @@ at ${h?.at}
 ${o} ${at(Y(r,"cosigners"))}
 `,b=l.operators.filter(p=>p===i||h?.signatures.some(B=>B.operator===p&&ut(p,g,B.signature)));T(b.includes(i)&&b.length>=(l.operators_needed??1n),`too few operators have signed version ${a}`)}var Vr=M(v({document:Be,proof:D(pn),endorsements:D(mn),round:D(te)}),"with a proof, or endorsements and their round, or neither",e=>e.endorsements?e.round!==void 0&&!e.proof:e.round===void 0);function hs(e,t,{endorsements:n=[],round:o}){En(e,t);let r=e.regions.length,s=Math.floor((r+Math.floor((r-1)/3))/2)+1,i=`bizra-document-vote/v1
 ${e.name}
+previous ${e.digest}
 version ${t.version}
 round ${o}
 commit ${t.digest}

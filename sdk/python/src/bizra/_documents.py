@@ -137,7 +137,10 @@ def _check_endorsements(was: Document, new: Document, adoption: Object) -> None:
     names = [e["region"] for e in endorsements]
     need(n > 1 and len(names) > (n + (n - 1) // 3) // 2, f"too few have signed version {new.version} of the document")
     need(names == sorted(set(names) & set(was.regions)), "the endorsements are not of known regions, sorted, each once")
-    vote = f"bizra-document-vote/v1\n{was.name}\nversion {new.version}\nround {adoption['round']}\ncommit {new.digest}\n"
+    vote = (
+        f"bizra-document-vote/v1\n{was.name}\nprevious {was.digest}\n"
+        f"version {new.version}\nround {adoption['round']}\ncommit {new.digest}\n"
+    )
     for e in endorsements:
         key = was.regions[e["region"]]["cosign_key"]
         need(signed_by(key, vote.encode(), bytes.fromhex(e["signature"])), f"region {e['region']} has not signed its endorsement")

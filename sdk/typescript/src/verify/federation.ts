@@ -113,7 +113,9 @@ type Adoption = ReturnType<typeof adoption>;
 function checkChoice(was: Document, next: Document, { endorsements = [], round }: Adoption) {
   checkSuccessor(was, next);
   const n = was.regions.length, quorum = Math.floor((n + Math.floor((n - 1) / 3)) / 2) + 1;
-  const vote = `bizra-document-vote/v1\n${was.name}\nversion ${next.version}\nround ${round}\ncommit ${next.digest}\n`;
+  const vote =
+    `bizra-document-vote/v1\n${was.name}\nprevious ${was.digest}\n` +
+    `version ${next.version}\nround ${round}\ncommit ${next.digest}\n`;
   need(n > 1 && endorsements.length >= quorum && ascending(endorsements.map((e) => e.region)), `no quorum of regions has endorsed version ${next.version}`);
   for (const e of endorsements) {
     const r = regionOf(was, e.region);

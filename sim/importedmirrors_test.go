@@ -1,0 +1,130 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+)
+
+// withImportedMirrors calls run when a founder has pruned its ledger, and has then added the other regions. So every
+// mirror of a started from a snapshot.
+func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *World)) {
+	bubble(t, prunedVoters(1), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+		w.addRegions(t, others...)
+		w.wantCertificate(t, "a")
+		w.quiet(t, 2*time.Minute)
+		run(t, w)
+	})
+}
+
+// The newcomer cannot vouch, so a and b are short of 2f+1 until c returns.
+func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
+	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
+		w.stopRegions(t, "c")
+		w.addRegions(t, "d")
+		w.submit(t, "a", 1)
+		w.awaitUnproven(t, "b", "a")
+
+		w.startRegions(t, "c")
+		w.wantCertificate(t, "a")
+	})
+}
+
+// Regions b and c are always online, but cannot renew their verifications without a. So those expire.
+func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
+	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
+		w.stopRegions(t, "a")
+		w.addRegions(t, "d")
+		w.changeKeys(t, "b")
+		w.quiet(t, time.Minute)
+
+		w.startRegions(t, "a")
+		w.awaitHandover(t, "a")
+		w.confirmStateAfterAlarm(t, "b", "a")
+		w.wantCertificate(t, "a")
+	})
+}
+
+// The three imported mirrors must renew their verifications among themselves after each change.
+func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
+	others := []string{"b", "c", "d"}
+	withImportedMirrors(t, others, func(t *testing.T, w *World) {
+		w.stopRegions(t, "a")
+		for _, name := range others {
+			w.changeKeys(t, name)
+		}
+
+		w.startRegions(t, "a")
+		w.awaitHandover(t, "a")
+		w.wantCertificate(t, "a")
+	})
+}
+
+// All regions are honest, and none is ever down.
+func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
+	readmitA := func(t *testing.T, w *World) {
+		keeps := w.kept(t, "a")
+		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
+	}
+	changes := map[string]func(*testing.T, *World){
+		"two changes of keys": func(t *testing.T, w *World) {
+			for _, name := range []string{"a", "b"} {
+				w.changeKeys(t, name)
+			}
+		},
+		"readmission": readmitA,
+		"new keys and readmission": func(t *testing.T, w *World) {
+			w.changeKeys(t, "b")
+			w.wantCertificate(t, "a")
+			readmitA(t, w)
+		},
+	}
+
+	for _, others := range [][]string{{"b"}, {"b", "c"}, {"b", "c", "d"}} {
+		for name, change := range changes {
+			t.Run(fmt.Sprint(1+len(others), " regions, ", name), func(t *testing.T) {
+				withImportedMirrors(t, others, func(t *testing.T, w *World) {
+					change(t, w)
+					w.wantCertificate(t, "a")
+				})
+			})
+		}
+	}
+}
+
+// One voter of b misses two changes of keys. Afterward the others stop in turn, so the leader changes.
+func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
+	threeVoters := func(c *Config) {
+		prunedVoters(4)(c)
+		c.Voters = 3
+	}
+	bubble(t, threeVoters, func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.outliveATile(t, 6)
+		for _, n := range slices.Concat(w.Nodes("b"), w.Nodes("c")) {
+			noError(t, loseMirrorOfA(t.Context(), n))
+			w.quiet(t, 20*time.Second)
+		}
+
+		w.stopRegions(t, "d")
+		late := w.Nodes("b")[2]
+		noError(t, late.Stop())
+		for _, name := range []string{"a", "c"} {
+			w.agree(t, func(d *federation.Document) { noError(t, w.renewKeys(d, name, w.Voters(name))) })
+		}
+		noError(t, late.Start(t.Context()))
+
+		for range 4 {
+			w.quiet(t, 10*time.Second)
+			leader := w.Leader("b")
+			noError(t, leader.Stop())
+			w.wantCertificate(t, "a")
+			noError(t, leader.Start(t.Context()))
+		}
+	})
+}

@@ -1,0 +1,160 @@
+package sim
+
+import (
+	"crypto/ed25519"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+)
+
+// Evidence pauses a mirror until the region has new keys, and b learns of new keys only from its mirrors.
+func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
+	for _, framed := range [][]string{{"c"}, {"c", "d"}} {
+		t.Run(strings.Join(framed, " and "), func(t *testing.T) {
+			lieToStaleB(t, func(t *testing.T, w *World) (messages [][]byte) {
+				for _, name := range framed {
+					one, err := checkpoint.Sign(w.inventCheckpoint(t, name, 1), w.Fed.LogKeys[name])
+					noError(t, err)
+					other, err := checkpoint.Sign(w.inventCheckpoint(t, name, 2), w.Fed.LogKeys[name])
+					noError(t, err)
+					evidence, err := checkpoint.Contradiction(one, other).Marshal()
+					noError(t, err)
+					messages = append(messages, attest.EncodeEvidence(1, name, evidence))
+				}
+				return messages
+			})
+		})
+	}
+}
+
+// inventCheckpoint returns a checkpoint under the first document that is far beyond the end of a region's ledger.
+func (w *World) inventCheckpoint(t *testing.T, region string, root byte) *checkpoint.Checkpoint {
+	point := w.seals(t, region)[0].Checkpoint()
+	point.Size = 1000
+	point.Root[0] = root
+	return point
+}
+
+// lieToStaleB keeps b down while c and d change their keys. When b returns, the liar a reaches it first, and sends
+// messages under the first document. Then a stops, and c must get a certificate with the vote of b.
+func lieToStaleB(t *testing.T, forge func(*testing.T, *World) (messages [][]byte)) {
+	// With pruning, the auditor would object to the alarm that b cannot avoid.
+	oneVoter := func(c *Config) {
+		prunedVoters(4)(c)
+		c.prunes = false
+	}
+	bubble(t, oneVoter, func(t *testing.T, w *World) {
+		w.wantCertificate(t, "c")
+		w.stopRegions(t, "b")
+		w.changeKeys(t, "c")
+		w.changeKeys(t, "d")
+		w.awaitHandover(t, "a", "c", "d")
+
+		a := w.takeOverA(t)
+		w.cutOff(true, "a", "b")
+		w.startRegions(t, "b")
+		w.quiet(t, 5*time.Second)
+
+		b := w.Nodes("b")[0]
+		request := &attest.Exchange{Version: 1, Region: "a", Document: 1, Messages: forge(t, w), Evidence: []string{}}
+		noError(t, p2p.Call(t.Context(), a.Host, b.ID, p2p.ProtocolAttest, request, &attest.Exchange{}))
+		<-time.After(15 * time.Second)
+
+		a.stop()
+		w.cutOff(false, "a", "b")
+		<-time.After(5 * time.Minute)
+		last := w.submit(t, "c", 1)
+		<-time.After(5 * time.Minute)
+
+		t.Logf("b has version %d, and reports %+v", b.Running().Document().Version, w.statusOf(t, "b", "c"))
+		if !w.Attested("c", last) {
+			t.Error("c gets no certificate, although b, c and d are honest and connected")
+		}
+	})
+}
+
+// On the forged chain, the liar is a quorum, and tries to make b commit. If such a signature counted on the true
+// chain, the liar would have two of the three commits that decide there.
+func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
+	withForgedChainInB(t, func(t *testing.T, w *World, a *impostor, side *sideLedger) {
+		forged := side.m.InForce()
+		side.apply(fsm.EncodeTakeLocks(forged.Version, nil))
+
+		for i, victim := range []string{"c", "d"} {
+			next := w.Fed.Next(func(d *federation.Document) { d.RemoveRegion(victim) }).Document
+			vote := federation.Vote{Version: next.Version, Round: int64(i + 1), Digest: next.Digest()}
+
+			a.endStreams()
+			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), w.stepWithRetiredKeys(fsm.StepCommit, forged, vote), nil))
+			a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
+			<-time.After(time.Minute)
+
+			vote.Commit = true
+			b, _ := w.Fed.Document.Region("b")
+			noError(t, w.Nodes("b")[0].read(func(v *fsm.View) error {
+				choice, err := v.Choice()
+				noError(t, err)
+				if ed25519.Verify(b.CosignKey[:], w.Fed.Document.VoteText(vote), choice.Committed.Signature) {
+					t.Errorf("b signed a valid commit to a true version %d without %s, which nobody approved",
+						next.Version, victim)
+				}
+				return err
+			}))
+		}
+	})
+}
+
+// withForgedChainInB keeps b down while c and d change their keys. With the retired ones, the liar a decides other
+// versions 2 and 3 in a side ledger, and shows it to b alone. It calls run when b reaches c and d again.
+func withForgedChainInB(t *testing.T, run func(*testing.T, *World, *impostor, *sideLedger)) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.stopRegions(t, "b")
+		side := w.withTail(t, "side")
+		w.changeKeys(t, "c")
+		w.changeKeys(t, "d")
+		w.awaitHandover(t, "a", "c", "d")
+
+		for range 2 {
+			active := side.m.InForce()
+			next := active.Next()
+			next.Constitution.Thresholds.IhsanMin += 0.001
+			commit := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: next.Digest()}
+			step := w.stepWithRetiredKeys(fsm.StepAdopt, active, commit)
+			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, next.Canonical()))
+		}
+
+		w.cutAFrom("c", "d")
+		a := w.takeOverA(t)
+		defer a.stop()
+		a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
+
+		w.cutOff(true, "a", "b")
+		w.startRegions(t, "b")
+		<-time.After(30 * time.Second)
+		w.cutOff(false, "a", "b")
+		<-time.After(5 * time.Minute)
+
+		if w.Nodes("b")[0].Running().Document().Digest() != side.m.InForce().Digest() {
+			t.Fatal("b has not adopted the forged document")
+		}
+		run(t, w, a, side)
+	})
+}
+
+// stepWithRetiredKeys returns a step with a vote that a, c and d have signed with their first keys.
+func (w *World) stepWithRetiredKeys(name string, active *federation.Document, vote federation.Vote) *fsm.DocumentStep {
+	step := &fsm.DocumentStep{Step: name, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+	for _, region := range []string{"a", "c", "d"} {
+		signature := fsmtest.Sign(w.Fed.Cosign[region], active.VoteText(vote))
+		step.Endorsements = append(step.Endorsements, federation.Endorsement{Region: region, Signature: signature})
+	}
+	return step
+}
