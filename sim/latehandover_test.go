@@ -1,0 +1,361 @@
+package sim
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/p2p"
+)
+
+// Region b is down while e joins and d leaves. The liar a keeps itself pending in e. With the retired keys of d, it then
+// forges a report for b's handover to version 2. If that makes b's next report complete, b and e lose the locks on a.
+func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
+	t.Run("without retired keys", func(t *testing.T) { forkAfterLateHandover(t, false) })
+	t.Run("with retired keys", func(t *testing.T) { forkAfterLateHandover(t, true) })
+}
+
+func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
+	bubble(t, unprunedRegions(1), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		w.stopRegions(t, "b")
+		voterOfD := w.Nodes("d")[0]
+		forgedD := w.copyLedger(t, "d", voterOfD.read)
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		certified := w.certifyUnaudited(t)
+
+		w.MakeByzantine("a").silent.Store(true)
+		second := w.admit(t, "e")
+		w.awaitHandover(t, "a", "c", "d")
+		w.quiet(t, 10*time.Second)
+		truth := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork.adoptAndReport(w.Fed.Document, second)
+		earlyFork := w.copyLedger(t, "a", fork.read)
+
+		a := w.takeOverA(t)
+		defer a.stop()
+		shown := map[string]*handLedger{"b": earlyFork, "c": truth, "d": truth, "e": fork}
+		a.show(shown)
+		w.join(t, "e")
+		w.awaitHandover(t, "e")
+
+		w.removeDWith(t, func() { a.show(shown) }, truth, fork)
+		w.awaitHandover(t, "c", "e")
+
+		// The keys of d are retired now.
+		if hasRetiredKeys {
+			forgedD.adoptAndReport(w.documents[2], second)
+			d := w.impersonate(t, voterOfD)
+			defer d.stop()
+			d.show(map[string]*handLedger{"b": forgedD})
+		}
+		w.cutOff(true, "c", "e")
+		w.startRegions(t, "b")
+		<-time.After(time.Minute)
+
+		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		shown["b"] = fork
+		a.show(shown)
+		w.cutOff(false, "c", "e")
+		w.awaitHandover(t, "b")
+		<-time.After(2 * time.Minute)
+
+		note, lines := a.askToCosignFork(t, fork, certified, rewritten, "b", "e")
+		if len(lines) > 0 {
+			t.Errorf("%d honest regions cosigned a fork of the %d certified entries", len(lines), certified.Size)
+		}
+		if signed, err := certificate.Assemble(note, lines, w.Fed.Document); err == nil {
+			if _, err := certificate.NewClient(w.Fed.Document).Verify(signed); err == nil {
+				t.Errorf("the fork has a valid certificate under version %d", rewritten.Document)
+			}
+		}
+	})
+}
+
+// Nobody signs a first entry. So removed bootstrap voters can tell a newcomer that all ledgers began with its document.
+func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
+	bubble(t, unprunedRegions(3), func(t *testing.T, w *World) {
+		certified := w.certifyUnaudited(t)
+		var removed []*Node
+		for _, name := range []string{"b", "c", "d"} {
+			removed = append(removed, w.removeLastVoter(t, name))
+		}
+
+		w.admit(t, "e")
+		w.awaitHandover(t, "a", "b", "c", "d")
+
+		beginAgain := func(by *impostor, region string) *handLedger {
+			forged := w.emptyLedger(t, region, nil)
+			forged.apply(fsm.EncodeGenesis(w.wallMillis(), w.Fed.Document.Canonical()))
+			by.show(map[string]*handLedger{"e": forged})
+			return forged
+		}
+		for _, voter := range removed {
+			w.stopRegions(t, voter.Region) // the newcomer does not reach the true voters at first
+			thief := w.impersonate(t, voter)
+			defer thief.stop()
+			beginAgain(thief, voter.Region)
+		}
+
+		a := w.takeOverA(t)
+		defer a.stop()
+		w.stopRegions(t, "a")
+		fork := beginAgain(a, "a")
+		agent := w.Fed.Agent("fork", w.wallMillis())
+		for range certified.Size {
+			fork.open(agent)
+		}
+		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		a.show(map[string]*handLedger{"e": fork})
+
+		w.cfg.Voters = 1 // only e runs for now
+		w.join(t, "e")
+		<-time.After(2 * time.Minute)
+		if w.votes("e") {
+			t.Error("e has finished the handover without any report")
+		}
+		if _, lines := a.askToCosignFork(t, fork, certified, rewritten, "e"); len(lines) > 0 {
+			t.Errorf("e cosigned a fork of the %d certified entries", certified.Size)
+		}
+
+		// The auditor needs running nodes with the true ledgers.
+		w.stopRegions(t, "e")
+		w.cfg.Voters = 3
+		noError(t, start(w.Nodes("b")[:2]))
+		<-time.After(20 * time.Second)
+	})
+}
+
+func unprunedRegions(voters int) func(*Config) {
+	return func(c *Config) {
+		prunedVoters(4)(c)
+		c.Voters = voters
+		c.prunes = false
+	}
+}
+
+// certifyUnaudited returns the certified checkpoint of a new entry of a. It bypasses the auditor, which would miss that
+// entry in the mirrors of a fork.
+func (w *World) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
+	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.opening("a", "certified")})
+	noError(t, err)
+	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
+	w.quiet(t, 10*time.Second)
+
+	noError(t, w.Leader("a").read(func(v *fsm.View) error {
+		_, note, err := v.NewestCertificate()
+		noError(t, err)
+		certified, _, err = certificate.Verify(note, w.Fed.Document)
+		return err
+	}))
+	return certified
+}
+
+// admit adds a region to the document without starting it, and returns the decision.
+func (w *World) admit(t *testing.T, name string) (decision *federation.Decision) {
+	region := w.newcomer(name)
+	region.Voters = region.Voters[:1] // [World.join] starts only one
+	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
+	noError(t, w.Leader("a").read(func(v *fsm.View) (err error) {
+		decision, err = v.DecisionOf(w.Fed.Document.Version)
+		return err
+	}))
+	return decision
+}
+
+func (w *World) removeLastVoter(t *testing.T, region string) *Node {
+	voter := w.Nodes(region)[w.cfg.Voters-1]
+	noError(t, voter.Stop())
+	<-time.After(10 * time.Second)
+
+	var proof []byte
+	w.byOperator(region, func(operator *fsmtest.Sender) {
+		data := map[string]any{"region": region, "op": "remove", "node": federation.Key(voter.key.Public()).String()}
+		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
+	})
+	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
+	w.wantCertificate(t, region)
+	return voter
+}
+
+// removeDWith lets the running regions c, d and e decide to remove d. Region a takes part through ledgersOfA.
+func (w *World) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLedger) {
+	active := w.Fed.Document
+	next := w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("d") }).Document
+	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
+	approval := func(region string) (proof []byte) {
+		w.byOperator(region, func(operator *fsmtest.Sender) {
+			operator.Follow(active)
+			data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", vote.Digest)}
+			proof = operator.Sign(action.FederationApprove, data, "").Canonical()
+		})
+		return proof
+	}
+
+	for _, side := range ledgersOfA {
+		side.apply(fsm.EncodeAdopt(w.wallMillis(), approval("a"), next.Canonical()))
+		step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+		side.step(step, next.Canonical())
+		step.Step = fsm.StepSignPrepare
+		step.Endorsements = side.endorse(active.VoteText(vote))
+		side.step(step, nil)
+	}
+	publish()
+	<-time.After(time.Minute)
+
+	honest := []string{"c", "d", "e"}
+	for _, name := range honest {
+		_, err := w.Leader(name).Running().Adopt(t.Context(), approval(name), next.Canonical())
+		noError(t, err)
+	}
+
+	vote.Commit = true
+	commits := ledgersOfA[0].endorse(active.VoteText(vote))
+	for _, name := range honest {
+		commits = append(commits, w.awaitCommit(t, name))
+	}
+
+	w.documentsMu.Lock()
+	w.documents[next.Version], w.Fed.Document = next, next
+	w.documentsMu.Unlock()
+	w.stopRegions(t, "d")
+	w.names = slices.DeleteFunc(w.names, func(name string) bool { return name == "d" })
+
+	for _, side := range ledgersOfA {
+		side.adoptAndReport(next, &federation.Decision{Round: vote.Round, Endorsements: commits})
+	}
+	publish()
+}
+
+func (w *World) awaitCommit(t *testing.T, region string) federation.Endorsement {
+	var choice *fsm.Choice
+	w.within(t, time.Minute, region+" to commit", func() bool {
+		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) (err error) {
+			choice, err = v.Choice()
+			return err
+		}))
+		return len(choice.Committed.Signature) > 0
+	})
+	return federation.Endorsement{Region: region, Signature: [64]byte(choice.Committed.Signature)}
+}
+
+// handLedger is a [sideLedger] of any region.
+type handLedger struct {
+	*sideLedger
+	w      *World
+	region string
+}
+
+func (w *World) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *handLedger {
+	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: region, Document: documents})
+	noError(t, err)
+	return &handLedger{sideLedger: &sideLedger{t: t, m: machine}, w: w, region: region}
+}
+
+func (w *World) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
+	noError(t, read(func(v *fsm.View) error {
+		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
+			text, err := v.DocumentText(digest)
+			return text, err == nil
+		})
+		size, err := v.Ledger().Size()
+		noError(t, err)
+		entries, err := v.Ledger().Entries(0, size, 1<<30)
+		noError(t, err)
+		return copied.m.ApplyEntries(entries)
+	}))
+	return copied
+}
+
+func (l *handLedger) read(read func(*fsm.View) error) error { return fsm.WithView(l.m, read) }
+
+func (l *handLedger) endorse(text []byte) []federation.Endorsement {
+	return []federation.Endorsement{{Region: l.region, Signature: fsmtest.Sign(l.w.Fed.Cosign[l.region], text)}}
+}
+
+func (l *handLedger) step(step *fsm.DocumentStep, document []byte) {
+	before := l.m.Size()
+	l.apply(fsm.EncodeDocumentStep(l.w.wallMillis(), step, document))
+	if l.m.Size() == before {
+		l.t.Fatalf("the side ledger of %s refused the step %s", l.region, step.Step)
+	}
+}
+
+// adoptAndReport adopts a true document, and publishes a complete report without locks.
+func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federation.Decision) {
+	l.apply(fsm.EncodeTakeLocks(doc.Version-1, nil))
+	l.step(&fsm.DocumentStep{
+		Step: fsm.StepAdopt, Version: doc.Version, Digest: doc.Digest(),
+		Round: decision.Round, Endorsements: decision.Endorsements,
+	}, doc.Canonical())
+
+	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
+	noError(l.t, err)
+	l.step(&fsm.DocumentStep{
+		Step: fsm.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),
+	}, nil)
+}
+
+// impersonate takes the place of a stopped node.
+func (w *World) impersonate(t *testing.T, n *Node) *impostor {
+	host, err := w.net.NewHost(p2p.HostKey(n.key))
+	noError(t, err)
+	return &impostor{Host: host, w: w}
+}
+
+// show serves a ledger to each region in the map, and nothing to the others.
+func (i *impostor) show(byRegion map[string]*handLedger) {
+	i.endStreams()
+	handlers := map[string]network.StreamHandler{}
+	for reader, side := range byRegion {
+		access := p2p.NewAccess(p2p.AccessConfig{Region: side.region})
+		noError(side.t, access.SetDocument(side.m.InForce()))
+		i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
+			Host: i, Access: access, Region: side.region, Logger: slog.New(slog.DiscardHandler),
+			Source: follow.Source{
+				Feed: follow.NewFeed(side.m.Size()),
+				Age:  func() time.Duration { return 0 },
+				Lend: side.read,
+			},
+			Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
+		}))
+		handlers[reader] = i.caught
+	}
+
+	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
+		if from := i.w.node(s.Conn().RemotePeer()); from != nil && handlers[from.Region] != nil {
+			handlers[from.Region](s)
+		} else {
+			_ = s.Reset()
+		}
+	})
+}
+
+// askToCosignFork signs the checkpoint of a fork that contradicts a certified one, and returns its cosignatures.
+func (i *impostor) askToCosignFork(
+	t *testing.T, fork *handLedger, certified, rewritten *checkpoint.Checkpoint, regions ...string,
+) (note []byte, lines map[string][]byte) {
+	root, err := fsm.Query(fork.m, func(v *fsm.View) ([32]byte, error) { return v.Ledger().Root(certified.Size) })
+	noError(t, err)
+	if root == certified.Root {
+		t.Fatal("the fork does not contradict the certificate")
+	}
+
+	note, err = checkpoint.Sign(rewritten, i.w.Fed.LogKeys["a"])
+	noError(t, err)
+	return note, i.tell(t, i.region.message(attest.KindCheckpoint, note), rewritten, regions...)
+}
