@@ -26,7 +26,8 @@ import (
 // LockReport has the locks that a region held after it adopted a document. They extend all its votes under earlier
 // documents.
 type LockReport struct {
-	Version int64 // of that document; 0 if there is no report
+	Region  string // its author
+	Version int64  // of that document; 0 if there is no report
 	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
 	Complete bool
 	// Locks has a tree head for each origin. For the region itself, it is the latest that the region had sealed.
@@ -145,6 +146,8 @@ func (v *View) LockReport() (report LockReport, err error) {
 	if err != nil {
 		return report, fmt.Errorf("lock report of region %s: %w", v.region, err)
 	}
+
+	report.Region = v.region
 	return report, nil
 }
 

@@ -237,16 +237,21 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 	case bytes.Equal(r.Key, stateKeyOf(stateHead, "")):
 		return l.enc.dec.Unmarshal(r.Value, &l.head)
 	case bytes.HasPrefix(r.Key, stateKeyOf(stateKept, "")):
-		return l.noteDocument(r.Value)
+		return l.noteDocument(r)
 	}
 	return nil
 }
 
 // noteDocument derives the record of a kept entry that names a document.
-func (l *stateLoader) noteDocument(kept []byte) error {
-	entry, err := ParseEntry(kept)
+func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
+	entry, err := ParseEntry(kept.Value)
 	if err != nil {
 		return err
+	}
+
+	// A later entry would overwrite a forged record at its index, but not what is derived from it here.
+	if !bytes.Equal(kept.Key, keptKey(entry.Index)) || entry.Index >= l.at.Seal.Size {
+		return fmt.Errorf("it has entry %d of %d", entry.Index, l.at.Seal.Size)
 	}
 
 	if digest, names := entry.NeedsDocument(); names {

@@ -101,6 +101,7 @@ check one-version holds FIXED LEDGERS=7
 check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
 check join holds JOIN LEDGERS=5
 check join-leave holds JOIN_LEAVE
+check join-leave-rekey holds JOIN_LEAVE_REKEY
 check replace holds REPLACE LEDGERS=5
 check founder holds FOUNDER
 check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3
@@ -114,6 +115,7 @@ heading "Earlier rules: each must fail"
 check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
 check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
 check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
+check few-complete fork JOIN_LEAVE FEW_COMPLETE
 check no-own-report fork FOUNDER NO_OWN_REPORT
 
 heading "One rule or assumption removed: each must fail"

@@ -65,10 +65,19 @@ func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Docume
 // as far as it can.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
 	l := d.Ledgers
-	if l.beganTogether(doc) {
+	own, err := query(l, l.Region, (*fsm.View).LockReport)
+	if err != nil {
+		return err
+	}
+
+	if l.beganTogether(doc, claimsToBegin) && own.Version < doc.Version {
+		return d.report(raft, doc)
+	}
+	if l.beganTogether(doc, provesToBegin) {
 		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
 		return err
 	}
+
 	before, err := l.previous(doc)
 	if err != nil {
 		return fmt.Errorf("read the previous document: %w", err)
@@ -76,10 +85,6 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	h := newHandover(before, doc)
 
 	// 1. Report.
-	own, err := query(l, l.Region, (*fsm.View).LockReport)
-	if err != nil {
-		return err
-	}
 	if own.Version < doc.Version && slices.Contains(h.reporters, l.Region) {
 		return d.report(raft, doc)
 	}
@@ -142,10 +147,10 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 // beganTogether reports whether the federation was bootstrapped with this document, which may have a version above 1.
 // If so, there are no locks to take over.
 //
-// It is enough that the ledgers of a quorum began with it. Had the regions chosen it, any quorum would include an
-// honest one that committed to it. A region that joins also begins with the document, so all ledgers must have begun
-// with it if the document has a new generation.
-func (l Ledgers) beganTogether(doc *federation.Document) bool {
+// It is enough that the ledgers of a quorum began with it, this region's among them. Had the regions chosen it, any
+// quorum would include an honest one that committed to it. A region that joins also begins with the document, so all
+// ledgers must have begun with it if the document has a new generation.
+func (l Ledgers) beganTogether(doc *federation.Document, beginsWith func(v *fsm.View, version int64) bool) bool {
 	began := 0
 	needed := federation.DecisionQuorum(len(doc.Regions))
 	for i := range doc.Regions {
@@ -154,15 +159,31 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 			needed = len(doc.Regions)
 		}
 
-		first, err := queryVerified(l, doc, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
-		if err == nil && first.Outcome.Document == doc.Version {
+		begins, err := queryVerified(l, doc, r.Name, func(v *fsm.View) (bool, error) {
+			return beginsWith(v, doc.Version), nil
+		})
+		if err == nil && begins {
 			began++
 		} else if r.Name == l.Region {
-			return false // nobody signs a first entry, so no mirror may overrule this region's own
+			return false
 		}
 	}
 
 	return began >= needed
+}
+
+// claimsToBegin reports whether the first entry of a ledger names a version of the document. Nobody signs that entry.
+func claimsToBegin(v *fsm.View, version int64) bool {
+	first, err := v.Entry(0)
+	return err == nil && first.Outcome.Document == version
+}
+
+// provesToBegin also requires the region's signed report without any lock. A region that has adopted the document
+// reports at least its own last seal.
+func provesToBegin(v *fsm.View, version int64) bool {
+	report, err := v.LockReport()
+	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
+	return isEmpty && claimsToBegin(v, version)
 }
 
 // handover has the reports for the change from before to doc, as far as this node knows them.
@@ -228,6 +249,29 @@ func (h *handover) enough(reports, complete int) bool {
 
 	n := min(len(h.before.Regions), len(h.doc.Regions))
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
+}
+
+// survivesRetiredKeys reports whether the regions with a complete report include one that retired keys cannot have
+// deceived. If not, only the origin stays pending, so the region can still vote on documents.
+//
+// The keys that a document retires may leak once a quorum has adopted it. The other f honest regions can then finish
+// the previous handover with a forged report, and call their own complete.
+func (h *handover) survivesRetiredKeys(complete []string) bool {
+	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
+	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
+	retiresKeys := h.doc.KeysSince() == h.doc.Version && !slices.ContainsFunc(h.doc.Regions, isNew)
+	if !retiresKeys || len(h.reporters) == 0 {
+		return true
+	}
+
+	// A region reads its own report locally, so its own former keys cannot deceive it. If it is Byzantine, they give
+	// the adversary nothing new.
+	for _, name := range complete {
+		if region, isListed := h.doc.Region(name); isListed && region.KeysSince() == h.doc.Version {
+			return true
+		}
+	}
+	return len(complete) > 2*federation.FaultsTolerated(len(h.doc.Regions))
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
@@ -304,7 +348,7 @@ func (h *handover) largestLock(
 ) (largest fsm.TreeHead, ok bool) {
 	largest = lock
 	reports := 0
-	complete := 0
+	var complete []string
 	for i := range h.reports {
 		reported := h.reports[i].Locks[origin]
 		counts := reported.Size == 0 || reported == lock || onLedger(reported)
@@ -314,12 +358,12 @@ func (h *handover) largestLock(
 
 		reports++
 		if h.reports[i].CompleteFor(origin) {
-			complete++
+			complete = append(complete, h.reports[i].Region)
 		}
 		if reported.Size > largest.Size {
 			largest = reported
 		}
 	}
 
-	return largest, h.enough(reports, complete)
+	return largest, h.enough(reports, len(complete)) && h.survivesRetiredKeys(complete)
 }

@@ -71,6 +71,55 @@ func TestLargestLock(t *testing.T) {
 	}
 }
 
+func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
+	fed := fsmtest.New(5, 1)
+	key := fsmtest.Key("new").Public()
+	for _, c := range []struct {
+		name   string
+		change func(*federation.Document)
+		needed int
+	}{
+		{"the same keys", fsmtest.Stricter, 2},
+		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 2},
+		{"a removed region", func(d *federation.Document) { d.RemoveRegion("e") }, 3},
+		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[4], key, key) }, 3},
+		{"new keys of the first reporter", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 2},
+	} {
+		next := fed.Document.Next()
+		c.change(next)
+		h := newHandover(fed.Document, next)
+		h.reports = make([]fsm.LockReport, 4)
+
+		for i := range h.reports {
+			h.reports[i] = fsm.LockReport{Region: h.reporters[i], Complete: true}
+			if _, ok := h.largestLock("b", fsm.TreeHead{}, nil); ok != (i+1 >= c.needed) {
+				t.Errorf("%s, %d complete reports: finished: %t, want that from %d on", c.name, i+1, ok, c.needed)
+			}
+		}
+	}
+}
+
+func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
+	for _, locked := range []bool{false, true} {
+		r := testregion.New(t, fsmtest.New(4, 1, fsmtest.Later(2)), "a")
+		if provesToBegin(r.View(), 2) {
+			t.Error("an unsigned first entry counts as a proof")
+		}
+		if locked {
+			r.Apply(fsm.EncodeAdvanceLock(2, fsm.LockMove{Origin: "b", To: headOn(1, 5)}))
+		}
+
+		digest, err := r.View().DueReport(2)
+		signed := federation.Endorsement{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], r.Document().ReportText(digest))}
+		step := &fsm.DocumentStep{Step: fsm.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
+		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
+
+		if got := provesToBegin(r.View(), 2); err != nil || got == locked {
+			t.Errorf("a report with a lock: %t; it counts as a proof: %t (%v)", locked, got, err)
+		}
+	}
+}
+
 // TestCertifiedLockIsNeverLeftOut: whatever Byzantine regions report and whichever fork the mirror has, the selection
 // covers a checkpoint that a quorum voted for, or the origin stays pending.
 func TestCertifiedLockIsNeverLeftOut(t *testing.T) {

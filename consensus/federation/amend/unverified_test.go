@@ -41,7 +41,12 @@ func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
 			c.change(fsmtest.Stricter)
 			return c
 		},
-		"by its genesis": func(t *testing.T) *cluster { return newCluster(t, 4, fsmtest.Later(2)) },
+		"by its genesis": func(t *testing.T) *cluster {
+			c := newCluster(t, 4, fsmtest.Later(2))
+			c.regions["a"].offline = true
+			c.settle()
+			return c
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := begin(t)

@@ -39,6 +39,16 @@
 #define V1 (O|A|B|C)
 #define V2 (O|A|B|C|D)
 #define V3 (O|A|B|D)
+#define RETIRES(v) ((v) == 3)
+
+#elif defined(JOIN_LEAVE_REKEY) /* D, which never voted under version 1, gets new keys in version 4. */
+#define VERSIONS 4
+#define V1 (O|A|B|C)
+#define V2 (O|A|B|C|D)
+#define V3 (O|A|B|D)
+#define V4 (O|A|B|D)
+#define RETIRES(v) ((v) >= 3)
+#define REKEYED(v) ((v) == 4 -> D : 0)
 
 #elif defined(FOUNDER) /* The origin is a quorum by itself at first, and lies as soon as the federation tolerates it. */
 #define VERSIONS 4
@@ -68,6 +78,7 @@
 #define V2 (O|A|B|C|D)
 #define V3 (O|A|B|D)
 #define V4 (O|A|B|D)
+#define RETIRES(v) ((v) == 3)
 #define READMIT 4
 #endif
 
@@ -76,7 +87,13 @@
 #define LIARS O /* the regions that are Byzantine from the start */
 #endif
 #ifndef ORIGIN_TURNS
-#define ORIGIN_TURNS NEVER /* an honest origin becomes Byzantine once all versions before this one have expired */
+#define ORIGIN_TURNS NEVER /* an honest origin becomes Byzantine once a quorum has finished this handover */
+#endif
+#ifndef RETIRES
+#define RETIRES(v) false /* the version retires the keys of a region that did not count as Byzantine */
+#endif
+#ifndef REKEYED
+#define REKEYED(v) 0 /* the region that gets new keys in the version */
 #endif
 #ifndef READMIT
 #define READMIT NEVER
@@ -333,18 +350,24 @@ inline adopt() {
 #endif
 
 #if defined(NO_REPORTS) || defined(NO_COMPLETENESS)
-#define COMPLETE_NEEDED(v) 0
-#else
-#define COMPLETE_NEEDED(v) (FAULTS(SMALLER(v)) + 1)
+#define COMPLETE_NEEDED(v, to) 0
+#elif defined(FEW_COMPLETE)
+#define COMPLETE_NEEDED(v, to) (FAULTS(SMALLER(v)) + 1)
+#else /* up to f honest regions may have finished the previous handover with reports that retired keys have forged */
+#define STRICT(v, to) (RETIRES(v) && (COMPLETE(v, to) & REKEYED(v)) == 0)
+#define COMPLETE_NEEDED(v, to) ((STRICT(v, to) -> 2 : 1) * FAULTS(SMALLER(v)) + 1)
 #endif
 
 #define REPORTS(v, to) ((HONEST_REPORTS(v, to) | liars) & STAYING(v))
 #define COMPLETE(v, to) (REPORTS(v, to) & (finished[(v) - 1] | liars))
-#define ENOUGH(v, to) (count[REPORTS(v, to)] >= REPORTS_NEEDED(v) && count[COMPLETE(v, to)] >= COMPLETE_NEEDED(v))
+#define ENOUGH(v, to) (count[REPORTS(v, to)] >= REPORTS_NEEDED(v) && count[COMPLETE(v, to)] >= COMPLETE_NEEDED(v, to))
 
-/* Under an expired version, the adversary forges every report. If only one region stays, none is needed. */
+/* Under an expired version, the adversary forges every report, unless its only further keys are this region's. */
+#define FORGEABLE (version[me] < oldest && !(NEXT == oldest && HAS(REKEYED(oldest), me)))
+
+/* If only one region stays, none is needed. */
 #define CAN_HAND_OVER(to) (PENDING && SERVED(to) && CAN_EXTEND(to) && \
-	(version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
+	(FORGEABLE || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
 
 /* Prepare: the region votes for the document of the readmission, which freezes its lock. */
 
@@ -484,18 +507,23 @@ end:
 	od
 }
 
+#define REACHED(v, r) (version[r] >= (v) -> 1 << (r) : 0)
+#define ADOPTED(v) IS_QUORUM(REACHED(v, 0) | REACHED(v, 1) | REACHED(v, 2) | REACHED(v, 3) | REACHED(v, 4), v)
+#define FINISHED(v) IS_QUORUM(finished[v], v)
+
 /* One process for each version but the first. */
 proctype Version(byte this) {
 end:
 	do
+	:: d_step { this >= ORIGIN_TURNS && this <= oldest && !HAS(liars, ORIGIN) && FINISHED(this) -> liars = liars | O }
+
 	/*
 	 * Once a quorum has finished the handover to this version, nothing is assumed about earlier ones. Regions that
-	 * are away may still use them.
+	 * are away may still use them. Retired keys leak even earlier, because an origin can keep itself pending.
 	 */
-	:: d_step { this > oldest && IS_QUORUM(finished[this], this) ->
+	:: d_step { this > oldest && (FINISHED(this) || (RETIRES(this) && ADOPTED(this))) ->
 		printf("v%d: earlier versions expire\n", this);
 		oldest = this;
-		liars = (this >= ORIGIN_TURNS -> liars | O : liars);
 
 		/* Nothing reads these any more. Clearing them merges states. */
 		for (l : 0 .. AT(this, 1) - 1) {
