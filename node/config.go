@@ -50,7 +50,6 @@ type Config struct {
 	Home     string
 	Listen   []string // multiaddrs; without any, the node only dials out
 	Announce []string // addresses that other nodes get instead of the listen addresses
-	PortMap  bool
 
 	// Alone says that the node is the only one of its federation and stays so, as in the service of `bizra up`. It
 	// looks for no peers and adds no voters, so it can sleep while no proofs arrive.
@@ -130,7 +129,7 @@ func (c Config) OnLoopback() bool {
 	name, _, _ := net.SplitHostPort(c.HTTP)
 	offNetwork := !c.listensForHTTP() || strings.HasPrefix(c.HTTP, "unix://")
 	local := offNetwork || name == "localhost" || net.ParseIP(name).IsLoopback()
-	return local && !c.PortMap && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
+	return local && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
 }
 
 func (c Config) listensForHTTP() bool {

@@ -28,14 +28,13 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 		{Config{Listen: []string{here, "/ip4/0.0.0.0/tcp/0"}}, false},
 		{Config{Listen: []string{"/ip6/::/tcp/0"}}, false},
 		{Config{Listen: []string{here}, Announce: []string{"/dns4/node.example.org/tcp/4420"}}, false},
-		{Config{Listen: []string{here}, PortMap: true}, false},
 		{Config{Listen: []string{here}, HTTP: ":8420"}, false},
 		{Config{Listen: []string{here}, HTTP: "192.0.2.1:8420"}, false},
 	} {
 		c.cfg.Home, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
 		if err := c.cfg.validate(); (err == nil) != c.open {
-			t.Errorf("listen %v, announce %v, port map %t, HTTP %q: %v",
-				c.cfg.Listen, c.cfg.Announce, c.cfg.PortMap, c.cfg.HTTP, err)
+			t.Errorf("listen %v, announce %v, HTTP %q: %v",
+				c.cfg.Listen, c.cfg.Announce, c.cfg.HTTP, err)
 		}
 	}
 }

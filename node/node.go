@@ -222,7 +222,6 @@ func (n *Node) startHost() (err error) {
 		Key:      n.home.NodeKey,
 		Listen:   n.cfg.Listen,
 		Announce: n.cfg.Announce,
-		PortMap:  n.cfg.PortMap,
 		Version:  n.cfg.Version,
 	})
 	if err != nil {

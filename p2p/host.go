@@ -11,15 +11,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
-	"github.com/libp2p/go-libp2p/p2p/security/noise"
-	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
-	libp2pquic "github.com/libp2p/go-libp2p/p2p/transport/quic"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 	"github.com/libp2p/go-libp2p/x/rate"
 	ma "github.com/multiformats/go-multiaddr"
@@ -73,7 +70,6 @@ type Config struct {
 	Key      *pci.PrivateKey // the node's identity
 	Listen   []string        // multiaddrs with /tcp/PORT or /udp/PORT/quic-v1; if empty, the node can only dial out
 	Announce []string        // told to others instead of the interfaces' addresses, behind NAT or a load balancer
-	PortMap  bool            // request a port from the router by UPnP or NAT-PMP
 	Version  string          // of the program, for libp2p's identify protocol; "dev" if empty
 
 	limits *hostLimits // set by tests
@@ -112,51 +108,35 @@ func NewHost(cfg Config) (host.Host, error) {
 		return nil, fmt.Errorf("host: connection watermarks: %w", err)
 	}
 
-	options := []libp2p.Option{
-		libp2p.Identity(HostKey(cfg.Key)),
-		libp2p.NoListenAddrs, // listens below, because libp2p ignores addresses that fail if one of them works
-		// With SO_REUSEPORT, a second node on the same port would silently take half of the connections.
-		libp2p.Transport(tcp.NewTCPTransport, tcp.DisableReuseport(), tcp.WithDialerForAddr(dialerFor)),
-		libp2p.Transport(libp2pquic.NewTransport, libp2pquic.WithTLSIdentityOption(alwaysValid())),
-		libp2p.Security(libp2ptls.ID, newTLSTransport),
-		libp2p.Security(noise.ID, noise.New),
-		libp2p.ResourceManager(resources),
-		libp2p.ConnectionManager(conns),
-		libp2p.UserAgent("bizra/" + cmp.Or(cfg.Version, "dev")),
-		libp2p.ProtocolVersion(protocolFamily),
-		libp2p.WithDialTimeout(dialTimeout),
-		libp2p.MultiaddrResolver(newDNSResolver(net.DefaultResolver)),
-		libp2p.DisableMetrics(),
-		libp2p.DisableRelay(),
-		// Nodes don't serve AutoNAT, so there is nobody to ask whether this one is reachable.
-		libp2p.ForceReachabilityPublic(),
+	options := basichost.HostOpts{
+		ConnManager:     conns,
+		UserAgent:       "bizra/" + cmp.Or(cfg.Version, "dev"),
+		ProtocolVersion: protocolFamily,
 		// [PeerManager] measures latency and finds dead connections with ping. The resource manager limits its use by
 		// others.
-		libp2p.Ping(true),
+		EnablePing: true,
 	}
 
 	var started atomic.Value // the host's network
-	options = append(options, libp2p.AddrsFactory(func(addrs []ma.Multiaddr) []ma.Multiaddr {
+	options.AddrsFactory = func(addrs []ma.Multiaddr) []ma.Multiaddr {
 		if len(announce) > 0 {
 			return slices.Clone(announce)
 		}
 		n, _ := started.Load().(network.Network)
 		return announced(addrs, n)
-	}))
-	if cfg.PortMap {
-		options = append(options, libp2p.NATPortMap())
 	}
 
-	h, err := libp2p.New(options...)
+	h, err := assemble(HostKey(cfg.Key), resources, options)
 	if err != nil {
-		return nil, fmt.Errorf("host: %w", err)
+		return nil, errors.Join(fmt.Errorf("host: %w", err), conns.Close(), resources.Close())
 	}
 
 	started.Store(h.Network())
 	return listenOn(h, listen)
 }
 
-// listenOn makes a new host listen on all addresses, or closes it.
+// listenOn makes a new host listen on all addresses, or closes it. It passes one address at a time, because libp2p
+// ignores addresses that fail if one of them works.
 func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
 	for _, a := range listen {
 		if err := h.Network().Listen(a); err != nil {
@@ -173,7 +153,7 @@ func NewResources() (network.ResourceManager, error) { return newResources(defau
 // newResources sets limits on everything that libp2p counts. For the rest, libp2p's own limits apply.
 func newResources(limits *hostLimits) (network.ResourceManager, error) {
 	defaults := rcmgr.DefaultLimits
-	libp2p.SetDefaultServiceLimits(&defaults)
+	limitServices(&defaults)
 	limit := func(v int) rcmgr.LimitVal { return rcmgr.LimitVal(v) }
 	total := rcmgr.ResourceLimits{
 		Conns:           limit(limits.conns),

@@ -40,8 +40,7 @@ type tlsTransport struct {
 	muxers   []string // offered in the handshake, which saves a round trip
 }
 
-// newTLSTransport has the parameters that [libp2p.Security] supplies.
-func newTLSTransport(_ protocol.ID, key crypto.PrivKey, muxers []upgrader.StreamMuxer) (*tlsTransport, error) {
+func newTLSTransport(key crypto.PrivKey, muxers []upgrader.StreamMuxer) (*tlsTransport, error) {
 	self, err := peer.IDFromPrivateKey(key)
 	if err != nil {
 		return nil, err

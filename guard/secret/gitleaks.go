@@ -1,6 +1,7 @@
 package secret
 
 import (
+	_ "embed"
 	"math"
 	"regexp"
 	"slices"
@@ -8,7 +9,6 @@ import (
 	"sync"
 
 	"github.com/pelletier/go-toml/v2"
-	"github.com/zricethezav/gitleaks/v8/config"
 
 	"github.com/bizra/bizra/guard/match"
 )
@@ -63,9 +63,16 @@ type rule struct {
 	allowed     []*regexp.Regexp
 }
 
+// gitleaksConfig is a copy, because importing gitleaks' package would link its libraries for settings and logs.
+// To upgrade, change the version below and run `go generate`.
+//
+//go:generate sh update-gitleaks.sh v8.30.1
+//go:embed gitleaks/gitleaks.toml
+var gitleaksConfig string
+
 func readRules() []*rule {
 	var file struct{ Rules []*rule }
-	if err := toml.Unmarshal([]byte(config.DefaultConfig), &file); err != nil {
+	if err := toml.Unmarshal([]byte(gitleaksConfig), &file); err != nil {
 		panic(err) // the text is a part of the program
 	}
 

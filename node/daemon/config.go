@@ -49,7 +49,6 @@ func (o *Options) Config() (cfg node.Config, err error) {
 
 	cfg.Listen = multiaddrs(o.listen)
 	cfg.Announce = multiaddrs(o.announce)
-	cfg.PortMap = o.portMap
 	cfg.HTTP = o.http
 	cfg.Socket = true
 	cfg.Raft = region.Config{

@@ -37,7 +37,7 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		Dir:        cfg.Home,
 		Name:       name,
 		Invitation: cfg.Invitation,
-		Host:       p2p.Config{Listen: cfg.Listen, Announce: cfg.Announce, PortMap: cfg.PortMap, Version: cfg.Version},
+		Host:       p2p.Config{Listen: cfg.Listen, Announce: cfg.Announce, Version: cfg.Version},
 		NewHost:    p2p.NewHost,
 		Notify:     program.Waiting,
 		Log:        cfg.Log,

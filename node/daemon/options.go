@@ -36,7 +36,6 @@ type Options struct {
 	file, home             string
 	init                   string
 	listen, announce, join []string
-	portMap                bool
 	pin                    string
 
 	http, tlsCert, tlsKey string
@@ -84,7 +83,6 @@ func NewOptions() *Options {
 			"port 4420 on all addresses, TCP and QUIC)")
 	flags.StringArrayVar(&opts.announce, "announce", nil,
 		"multiaddr to announce to others instead, for a node behind NAT; may be repeated")
-	flags.BoolVar(&opts.portMap, "port-map", false, "ask the router for a port (UPnP, NAT-PMP)")
 	flags.StringVar(&opts.http, "http", HTTPDefault,
 		"address of the HTTP interface, or unix:///path of a socket; \"\" for none; logins do not need it")
 	flags.StringVar(&opts.tlsCert, "tls-cert", "",
