@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -90,7 +91,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 
 		var count, sum float64
 		check.Within(check.Patience, func() bool { // the leader answers first
-			count, sum = check.Samples(t, n.registry, s.name, s.label)
+			count, sum = metricstest.Samples(t, n.registry, s.name, s.label)
 			return int(count) >= len(values)
 		})
 		if int(count) != len(values) || math.Abs(sum-total) > 1e-9 {

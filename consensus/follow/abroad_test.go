@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // mirrorsOn mirrors region a's ledger on a host and stores the mirror on disk.
@@ -98,7 +99,7 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 	knows(fresh, copying)
 	f := followRegionOn(t, fed, fresh, "b", copying.ID())
 	check.Eventually(t, patience, "a node that no ledger names is refused", func() bool {
-		return check.Count(t, f.f.metrics.left.WithLabelValues(leftRefused)) > 0
+		return metricstest.Count(t, f.f.metrics.left.WithLabelValues(leftRefused)) > 0
 	})
 	if f.replica.Size() != 0 {
 		t.Fatal("it learned something")

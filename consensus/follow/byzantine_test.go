@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // lie is a way in which a peer lies. told reports whether it lied in this frame.
@@ -196,7 +196,7 @@ func TestByzantinePeersAreLeftAndNothingFalseIsTaken(t *testing.T) {
 				if r.replica.Size() == o.m.Size() && c.reason != leftOrder {
 					t.Fatal("all was taken from the liar: the lie changed nothing")
 				}
-				if got := check.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
 					t.Fatalf("the liar was left %v times for %q; refused: %s", got, c.reason, r.f.Status().Refused)
 				}
 				if r.f.Status().Refused == "" || strings.Contains(r.f.Status().Refused, "no route") {
@@ -270,7 +270,7 @@ func TestALongFrameIsRefusedBeforeItIsRead(t *testing.T) {
 		n.add("gone", nil)
 		r := start(t, fed, n)
 		pass(time.Second)
-		if check.Count(t, r.f.metrics.left.WithLabelValues(leftMalformed)) != 1 || sent == 0 || sent > 1<<17 {
+		if metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftMalformed)) != 1 || sent == 0 || sent > 1<<17 {
 			t.Fatalf("left after %d bytes: %+v", sent, r.f.Status())
 		}
 		_ = r.stop()

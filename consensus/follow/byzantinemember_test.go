@@ -9,7 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // voters makes the peers voters whose names begin with "v".
@@ -139,7 +139,7 @@ func TestAMemberThatWithholdsIsLeft(t *testing.T) {
 			}
 
 			sameAs(t, honest, r.replica)
-			if got := check.Count(t, r.f.metrics.left.WithLabelValues(leftStale)); got != 1 {
+			if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftStale)); got != 1 {
 				t.Errorf("peers were left %v times for being stale", got)
 			}
 			_ = r.stop()

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // adopt changes the origin's document and puts the new version in force.
@@ -178,7 +178,7 @@ func TestPeersThatCheatWithDocuments(t *testing.T) {
 				if told == 0 {
 					t.Fatal("no lie was told")
 				}
-				if got := check.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
+				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 || r.replica.Size() != at || r.f.Status().Diverged != "" {
 					t.Fatalf("the liar was left %v times for %q, with %d of %d entries: %+v",
 						got, c.reason, r.replica.Size(), at, r.f.Status())
 				}

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // bubble runs a test in virtual time, with a mesh whose peers are removed at the end.
@@ -183,7 +183,7 @@ func TestFollowerGoesToTheNextPeer(t *testing.T) {
 				if n.opened("bad") != 1 || n.opened("good") != 1 {
 					t.Fatalf("%d and %d streams were opened", n.opened("bad"), n.opened("good"))
 				}
-				if got := check.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
 					t.Fatalf("left for %q: %v times; %s", c.reason, got, r.f.Status().LastError)
 				}
 				_ = r.stop()
@@ -267,7 +267,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 		if meshes[0].opened("member1") < 2 || meshes[1].opened("member0") < 2 {
 			t.Fatal("the members did not try each other: nothing was shown")
 		}
-		if check.Count(t, members[0].f.metrics.left.WithLabelValues(leftStale)) == 0 {
+		if metricstest.Count(t, members[0].f.metrics.left.WithLabelValues(leftStale)) == 0 {
 			t.Fatal("nobody was left for being stale")
 		}
 
@@ -388,7 +388,7 @@ func TestReplicaThatFailsIsNotTakenForALie(t *testing.T) {
 		if r.f.Status().Diverged != "" {
 			t.Fatal("a full disk was called a divergence")
 		}
-		if got := check.Count(t, r.f.metrics.left.WithLabelValues(leftEntry)); got != 0 {
+		if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftEntry)); got != 0 {
 			t.Fatal("the peer was blamed")
 		}
 	})

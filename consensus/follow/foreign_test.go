@@ -15,7 +15,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // abroad collects what a follower of another region reports.
@@ -366,7 +366,7 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 				}
 
 				sameAs(t, o, r.replica)
-				waited := check.Count(t, r.f.metrics.early) > 0
+				waited := metricstest.Count(t, r.f.metrics.early) > 0
 				if s := r.f.Status(); !s.EarlyUntil.IsZero() || s.Refused != "" || len(told.told()) != 0 || waited != (c.wait > 0) {
 					t.Errorf("after the wait: %+v, refusals %v, waited %v", s, told.told(), waited)
 				}
@@ -490,7 +490,7 @@ func TestAMirrorSticksToWhatItHasExecuted(t *testing.T) {
 		r2 := startWith(t, r.replica, n, told.config)
 		_ = r.stop()
 		pass(time.Minute)
-		if got := check.Count(t, r2.f.metrics.left.WithLabelValues(leftFork)); got < 1 {
+		if got := metricstest.Count(t, r2.f.metrics.left.WithLabelValues(leftFork)); got < 1 {
 			t.Fatal("the fork was not seen")
 		}
 
@@ -622,7 +622,7 @@ func TestRootsThatAreNotDueOrWrong(t *testing.T) {
 				n.add("v2", nil)
 				r := start(t, fed, n, told.config)
 				pass(time.Second)
-				if got := check.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
+				if got := metricstest.Count(t, r.f.metrics.left.WithLabelValues(c.reason)); got != 1 {
 					t.Errorf("left %v times for %q: %s", got, c.reason, r.f.Status().LastError)
 				}
 				_ = r.stop()

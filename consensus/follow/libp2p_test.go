@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 const (
@@ -160,9 +161,9 @@ func TestOverLibp2p(t *testing.T) {
 	srv := serveOn(t, o, first)
 	r := followOn(t, fed, member, down.ID(), first.ID())
 	r.reaches(t, o)
-	if o.m.Size() != 5001 || check.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)) == 0 {
+	if o.m.Size() != 5001 || metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)) == 0 {
 		t.Fatalf("%d entries; the peer that is down was left %v times",
-			o.m.Size(), check.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)))
+			o.m.Size(), metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftNetwork)))
 	}
 
 	for range 20 { // much more often than heartbeats
@@ -237,7 +238,7 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 		before := srv.streams.Stats().Refused
 		r := followOn(t, fed, h, voter.ID())
 		check.Eventually(t, patience, name+" is refused", func() bool {
-			return check.Count(t, r.f.metrics.left.WithLabelValues(leftRefused)) > 0
+			return metricstest.Count(t, r.f.metrics.left.WithLabelValues(leftRefused)) > 0
 		})
 		r.stop(t)
 		if srv.streams.Stats().Refused == before || srv.streams.Stats().Served != 0 {
@@ -270,14 +271,14 @@ func TestLimitsOverLibp2p(t *testing.T) {
 
 	unread := []network.Stream{open(), open(), open(), open()}
 	check.Eventually(t, patience, "all are served", func() bool {
-		return srv.streams.Stats().Open == streamsPerPeerMax || check.Count(t, srv.metrics.ended.WithLabelValues("slow")) > 0
+		return srv.streams.Stats().Open == streamsPerPeerMax || metricstest.Count(t, srv.metrics.ended.WithLabelValues("slow")) > 0
 	})
 	if _, err := readFrame(open()); !errors.Is(p2p.StreamError(t.Context(), err), p2p.ErrBusy) {
 		t.Fatalf("a fifth stream: %v", err)
 	}
 
 	check.Eventually(t, patience, "the slow readers are cut off", func() bool {
-		return check.Count(t, srv.metrics.ended.WithLabelValues("slow")) == streamsPerPeerMax && srv.streams.Stats().Open == 0
+		return metricstest.Count(t, srv.metrics.ended.WithLabelValues("slow")) == streamsPerPeerMax && srv.streams.Stats().Open == 0
 	})
 	for _, s := range unread {
 		var err error

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 func openFed() *fsmtest.Federation { return fsmtest.New(2, 3, fsmtest.Open) }
@@ -374,7 +374,7 @@ func TestServerCutsOffWhoAbusesIt(t *testing.T) {
 				if reason == "" {
 					reason = refusedMalformed
 				}
-				if n := check.Count(t, srv.metrics.ended.WithLabelValues(reason)); n != 1 {
+				if n := metricstest.Count(t, srv.metrics.ended.WithLabelValues(reason)); n != 1 {
 					t.Fatalf("%v streams were counted as %s", n, reason)
 				}
 			})

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -23,7 +23,7 @@ func TestLatencyOfGossip(t *testing.T) {
 			{member, "own_region", testnet.Near, 5 * testnet.Near},
 			{leader, "own_region", 0, 0},
 		} {
-			count, sum := check.Samples(t, c.at.metrics, metric, c.from)
+			count, sum := metricstest.Samples(t, c.at.metrics, metric, c.from)
 			if average := time.Duration(sum / max(count, 1) * float64(time.Second)).Round(time.Microsecond); average < c.least || average > c.most || (count == 0) != (c.most == 0) {
 				t.Errorf("node %d, from %s: %v samples with the average %v, want %v to %v",
 					c.at.Index, c.from, count, average, c.least, c.most)
@@ -31,7 +31,7 @@ func TestLatencyOfGossip(t *testing.T) {
 		}
 
 		leader.service.observeLatency(leader.service.rosterLatency, &digest{Seq: uint64(time.Now().Add(time.Minute).UnixMilli())}, time.Now())
-		if count, sum := check.Samples(t, leader.metrics, metric, "own_region"); count != 1 || sum != 0 {
+		if count, sum := metricstest.Samples(t, leader.metrics, metric, "own_region"); count != 1 || sum != 0 {
 			t.Errorf("a sender whose clock is ahead gave %v samples with the sum %v s, want one of 0 s", count, sum)
 		}
 	})

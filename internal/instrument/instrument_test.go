@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/internal/instrument"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 func exported(t *testing.T, registry *prometheus.Registry) map[string]float64 {
@@ -32,7 +32,7 @@ func TestSetsOfARegistryShareMetrics(t *testing.T) {
 	a, b := first.Counter("events_total", "Events."), second.Counter("events_total", "Events.")
 	a.Inc()
 	b.Inc()
-	if got := exported(t, registry)["x_events_total"]; got != 2 || check.Count(t, a) != 2 {
+	if got := exported(t, registry)["x_events_total"]; got != 2 || metricstest.Count(t, a) != 2 {
 		t.Errorf("after one event at each of two nodes, %v events are exported", got)
 	}
 
@@ -55,7 +55,7 @@ func TestWithoutARegistry(t *testing.T) {
 	c.Inc()
 	s.GaugeFunc("peers", "Peers.", func() float64 { return 1 })
 	s.Unregister()
-	if got := check.Count(t, c); got != 1 {
+	if got := metricstest.Count(t, c); got != 1 {
 		t.Errorf("one event was counted as %v", got)
 	}
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
@@ -312,9 +312,9 @@ func TestReceiversInTrouble(t *testing.T) {
 			r.expect(want...)
 			await(t, x)
 			stop()
-			if check.Count(t, e.refused) != float64(len(c.refused)) || check.Count(t, e.sent) != float64(len(want)) || r.requests < c.requests {
+			if metricstest.Count(t, e.refused) != float64(len(c.refused)) || metricstest.Count(t, e.sent) != float64(len(want)) || r.requests < c.requests {
 				t.Errorf("%v calls were sent and %v refused in %d requests; want %d, %d, and at least %d",
-					check.Count(t, e.sent), check.Count(t, e.refused), r.requests, len(want), len(c.refused), c.requests)
+					metricstest.Count(t, e.sent), metricstest.Count(t, e.refused), r.requests, len(want), len(c.refused), c.requests)
 			}
 			if c.retryAfter != "" && time.Since(began) < time.Second {
 				t.Errorf("it took %v, although the receiver asked for a second", time.Since(began))

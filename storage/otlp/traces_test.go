@@ -15,7 +15,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 
 	"github.com/bizra/bizra/internal/trace"
-	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
 // TestTracesWait: a busy receiver gets the spans later. Spans that it refuses must not block others. test/e2e/services
@@ -48,14 +48,14 @@ func TestTracesWait(t *testing.T) {
 
 	step()
 	busy, ok := errors.AsType[*busyError](e.sendAll(t.Context()))
-	if !ok || busy.retryAfter != 7*time.Second || check.Count(t, e.sent) != 0 {
-		t.Errorf("a busy receiver: %v, %v steps were sent", busy, check.Count(t, e.sent))
+	if !ok || busy.retryAfter != 7*time.Second || metricstest.Count(t, e.sent) != 0 {
+		t.Errorf("a busy receiver: %v, %v steps were sent", busy, metricstest.Count(t, e.sent))
 	}
 
 	step()
 	status = http.StatusOK
-	if err := e.sendAll(t.Context()); err != nil || check.Count(t, e.sent) != 2 {
-		t.Errorf("later: %v, %v steps were sent, want 2", err, check.Count(t, e.sent))
+	if err := e.sendAll(t.Context()); err != nil || metricstest.Count(t, e.sent) != 2 {
+		t.Errorf("later: %v, %v steps were sent, want 2", err, metricstest.Count(t, e.sent))
 	}
 
 	step()
@@ -105,8 +105,8 @@ func TestTracesOutlastAnOutage(t *testing.T) {
 		defer cancel()
 
 		e.Run(ctx)
-		if want := []time.Duration{interval, interval + 20*time.Second, interval + 40*time.Second}; !slices.Equal(asked, want) || check.Count(t, e.sent) != 1 {
-			t.Errorf("requests after %v, want %v; %v spans were sent, want 1", asked, want, check.Count(t, e.sent))
+		if want := []time.Duration{interval, interval + 20*time.Second, interval + 40*time.Second}; !slices.Equal(asked, want) || metricstest.Count(t, e.sent) != 1 {
+			t.Errorf("requests after %v, want %v; %v spans were sent, want 1", asked, want, metricstest.Count(t, e.sent))
 		}
 		if strings.Count(log.String(), "does not accept") != 1 {
 			t.Errorf("want one warning:\n%s", &log)

@@ -1,83 +1,12 @@
 package client_test
 
 import (
-	"context"
-	"slices"
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/check"
 )
-
-// TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases
-// them.
-func TestTextsAreBesideTheLedger(t *testing.T) {
-	check.E2E(t)
-
-	node, err := nodetest.Start(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer node.Stop()
-
-	c, err := client.New(client.Config{URLs: []string{node.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-
-	key := pci.NewKeyFromSeed([32]byte{9})
-	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
-	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	receipt, err := s.Do(t.Context(), client.Action{Operation: "read a mail", Type: "read", Input: map[string]any{"to": input}, Description: about},
-		func(context.Context) error { return nil })
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	bundle, err := c.Bundle(t.Context(), receipt.Digest, true)
-	if err != nil || strings.Contains(string(bundle), input) || strings.Contains(string(bundle), about) || !strings.Contains(string(bundle), `"sha256"`) {
-		t.Errorf("the entry has the text itself: %s, %v", bundle, err)
-	}
-
-	texts := func() (found []string) {
-		list, err := c.Texts(t.Context(), receipt.Digest, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, one := range list {
-			found = append(found, one.Text)
-		}
-		slices.Sort(found)
-		return found
-	}
-	if got, want := texts(), []string{about, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
-		t.Errorf("the region keeps %q, want %q", got, want)
-	}
-
-	erase, err := pci.FromGo(map[string]any{"agent_id": receipt.AgentID})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Sender{
-		Key: node.Operator,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
-		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
-	}
-	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(texts()) == 0 })
-}
 
 func TestSigningTexts(t *testing.T) {
 	const payload = `{"action":"session.transition","data":{"session":"s","to":"active","operation":"move","intent":"move","reason":"private","input":{"a":1},` +

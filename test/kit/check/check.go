@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"testing"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 const pollInterval = 5 * time.Millisecond
@@ -42,34 +40,6 @@ func ErrorIs(t testing.TB, err error, targets ...error) {
 			t.Fatalf("error %v is not %v", err, target)
 		}
 	}
-}
-
-// Count returns the value of a counter.
-func Count(t testing.TB, counter prometheus.Collector) float64 {
-	t.Helper()
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(counter)
-	families, err := registry.Gather()
-	if err != nil || len(families) != 1 || len(families[0].GetMetric()) != 1 {
-		t.Fatalf("read a counter: %v, %v", families, err)
-	}
-	return families[0].GetMetric()[0].GetCounter().GetValue()
-}
-
-// Samples returns the number and the sum of a histogram's samples. label is the value of its only label, or "".
-func Samples(t testing.TB, registry prometheus.Gatherer, name, label string) (count, sum float64) {
-	t.Helper()
-	families, err := registry.Gather()
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			if f.GetName() == name && (label == "" || m.GetLabel()[0].GetValue() == label) {
-				return float64(m.GetHistogram().GetSampleCount()), m.GetHistogram().GetSampleSum()
-			}
-		}
-	}
-
-	t.Fatalf("there is no histogram %s with the label %q: %v", name, label, err)
-	return 0, 0
 }
 
 // Seed returns the seed of a random test and logs it. It is $RAPID_SEED, as for the property tests, or else a new one.
