@@ -9,7 +9,7 @@ env:
 before:
   hooks:
     - test/tools/release-files.sh {{ .Version }}
-    - make packages ca-bundle
+    - make packages ca-bundle notices
 
 builds:
   - &program
@@ -45,6 +45,9 @@ archives:
     name_template: "bizra_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     files:
       - LICENSE
+      - &notices
+        src: dist-files/THIRD_PARTY_NOTICES
+        strip_parent: true
       - README.md
       - CHANGELOG.md
       - docs # messages and alerts name its pages
@@ -55,7 +58,7 @@ archives:
   - id: bizra-sim
     ids: [bizra-sim]
     name_template: "bizra-sim_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
-    files: [LICENSE, docs/guides/simulation.md]
+    files: [LICENSE, *notices, docs/guides/simulation.md]
 
 nfpms:
   - id: packages
@@ -94,6 +97,8 @@ nfpms:
         type: tree
       - src: LICENSE
         dst: /usr/share/doc/bizra/copyright
+      - src: dist-files/THIRD_PARTY_NOTICES
+        dst: /usr/share/doc/bizra/THIRD_PARTY_NOTICES
 
 dockers_v2:
   - &image
@@ -103,7 +108,7 @@ dockers_v2:
     images: ["{{ .Env.IMAGES }}/bizra"]
     tags: ["{{ .Version }}", "{{ if not .Prerelease }}latest{{ end }}"]
     platforms: [linux/amd64, linux/arm64]
-    extra_files: [deploy/docker/home, dist-files/ca-certificates.crt]
+    extra_files: [deploy/docker/home, dist-files/ca-certificates.crt, LICENSE, dist-files/THIRD_PARTY_NOTICES]
     labels:
       org.opencontainers.image.source: "{{ .GitURL }}"
       org.opencontainers.image.revision: "{{ .FullCommit }}"

@@ -2,6 +2,7 @@
 FROM scratch
 ARG TARGETPLATFORM=linux/amd64
 COPY $TARGETPLATFORM/bizra /usr/bin/bizra
+COPY LICENSE dist-files/THIRD_PARTY_NOTICES /usr/share/doc/bizra/
 # The authorities of the machine that builds the image, for parents, logins, witnesses and receivers. SSL_CERT_FILE adds others.
 COPY dist-files/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # The only folder that a node writes to. The root file system can be read-only. A new volume takes its owner from here.

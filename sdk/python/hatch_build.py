@@ -33,5 +33,10 @@ class GuardHook(BuildHookInterface):  # type: ignore[type-arg]
         build = [go, "build", "-ldflags", "-s -w", "-o", program, "./cmd/bizra-guard"]
         subprocess.run(build, cwd=clone, env=os.environ | {"CGO_ENABLED": "0"}, check=True)
         build_data["force_include"][program] = "bizra/bin/bizra-guard"
+
+        notices = f"{self.folder.name}/THIRD_PARTY_NOTICES"
+        collect = ["test/tools/licenses/notices.sh", notices, "cmd/bizra-guard"]
+        subprocess.run(collect, cwd=clone, env=os.environ | {"PLATFORMS": platform}, check=True)
+        build_data["extra_metadata"][notices] = "THIRD_PARTY_NOTICES"
         build_data["extra_metadata"][str(clone / "LICENSE")] = "LICENSE"
         build_data.update(pure_python=False, tag=f"py3-none-{TAGS[platform]}")

@@ -168,7 +168,7 @@ use_images() {
 
 check_deb() {
 	DEBIAN_FRONTEND=noninteractive follow 'Debian and Red Hat' apt | cat # without a progress bar
-	expect '' ls /usr/share/doc/bizra/docs/guides/operations.md /usr/share/man/man1/bizra-node.1
+	expect '' ls /usr/share/doc/bizra/{THIRD_PARTY_NOTICES,docs/guides/operations.md} /usr/share/man/man1/bizra-node.1
 	as_ada quickstarts
 
 	echo 'init: acme/eu' >>/etc/bizra/node.yaml

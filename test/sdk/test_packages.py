@@ -39,12 +39,25 @@ def check_first_example(sdk: str, language: str, interpreter: str | Path, script
     assert "refunded 900" in run(script.parent, interpreter, script, env=bare)
 
 
+def check_notices(installed: Path) -> None:
+    """The package has a license for Go, for gitleaks' rules, and for each module that the linker recorded."""
+    (notices,) = installed.glob("bizra*/**/THIRD_PARTY_NOTICES")
+    build_info = run(CLONE, "go", "version", "-m", installed / "bizra/bin/bizra-guard")
+    modules = re.findall(r"^\tdep\t(\S+)", build_info, re.MULTILINE)
+    assert modules, build_info
+
+    text = notices.read_text(encoding="utf-8")
+    missing = [name for name in ["go", "github.com/gitleaks/gitleaks", *modules] if f"==> {name}/" not in text]
+    assert not missing, f"{notices} has no license for {missing}"
+
+
 def test_wheel(tmp_path: Path) -> None:
     wheel = build("wheel", tmp_path)
     assert "-py3-none-manylinux_2_17_" in wheel.name
     python, pins = tmp_path / "venv/bin/python", CLONE / "test/sdk/constraints.txt"
     run(tmp_path, sys.executable, "-m", "venv", "--without-pip", "venv")
     run(tmp_path, sys.executable, "-m", "pip", "--python", python, "install", "--no-compile", "-c", pins, wheel)
+    check_notices(next(tmp_path.glob("venv/lib/*/site-packages")))
     check_first_example("python", "python", python, tmp_path / "refund.py")
 
 
@@ -52,5 +65,6 @@ def test_npm_package(tmp_path: Path) -> None:
     archive = build("npm", tmp_path)
     (tmp_path / "package.json").write_text("{}")
     run(tmp_path, "npm", "install", "--prefer-offline", "--no-audit", archive)
+    check_notices(tmp_path / "node_modules")
     node = run(tmp_path, "node", "--print", "process.execPath").strip()  # a version manager's wrapper needs the PATH
     check_first_example("typescript", "js", node, tmp_path / "refund.mjs")

@@ -32,6 +32,7 @@ for platform; do
 	fi
 	cp -R LICENSE sdk/typescript/{package.json,README.md,dist} "$stage"
 	"$go" build -ldflags '-s -w' -o "$stage/bin/bizra-guard" ./cmd/bizra-guard
+	PLATFORMS=$platform test/tools/licenses/notices.sh "$stage/THIRD_PARTY_NOTICES" cmd/bizra-guard
 	( # With os and cpu, npm refuses the archive of another platform.
 		cd "$stage"
 		npm pkg set "os[0]=$GOOS" "cpu[0]=${GOARCH/amd64/x64}"
