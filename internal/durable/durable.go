@@ -80,6 +80,23 @@ func write(f *os.File, content []byte, sync bool) error {
 	return errors.Join(err, f.Close())
 }
 
+// MkdirAll is [os.MkdirAll], and makes the name of each directory that it creates durable. Otherwise a crash could lose
+// a new directory with all the synced files in it.
+func MkdirAll(dir string, mode fs.FileMode) error {
+	var parents []string
+	for path := filepath.Clean(dir); path != filepath.Dir(path); path = filepath.Dir(path) {
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		parents = append(parents, filepath.Dir(path))
+	}
+
+	if err := os.MkdirAll(dir, mode); err != nil {
+		return err
+	}
+	return SyncDirs(parents...)
+}
+
 // SyncDirs makes the names in directories durable.
 func SyncDirs(dirs ...string) error {
 	for _, dir := range dirs {

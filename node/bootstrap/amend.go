@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/home"
@@ -155,7 +155,7 @@ func (a *Amendment) changeKeys(next *federation.Document) (files []KeyFile, err 
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(a.NewKeys, dirMode); err != nil {
+	if err := durable.MkdirAll(a.NewKeys, dirMode); err != nil {
 		return nil, fmt.Errorf("make the folder of new keys: %w", err)
 	}
 

@@ -53,7 +53,7 @@ func checkUnused(dir string, further []string) error {
 	if err := CheckOwner(dir); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("make a home: %w", err)
 	}
 

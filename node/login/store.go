@@ -208,7 +208,7 @@ func (c *Context) create(req Request) (err error) {
 		}
 	}
 
-	if err := os.MkdirAll(string(c.store), dirMode); err != nil {
+	if err := durable.MkdirAll(string(c.store), dirMode); err != nil {
 		return err
 	}
 	if c.dir, err = os.MkdirTemp(string(c.store), ".new-"); err != nil {

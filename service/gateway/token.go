@@ -61,7 +61,7 @@ func AddToken(gov *govern.Governor, t *Token) (secret string, err error) {
 	}
 
 	agentErr := gov.AddAgent(t.Agent)
-	dirErr := os.MkdirAll(filepath.Join(gov.Dir, dirTokens), userdir.DirMode)
+	dirErr := durable.MkdirAll(filepath.Join(gov.Dir, dirTokens), userdir.DirMode)
 	if err := errors.Join(agentErr, dirErr); err != nil {
 		return "", err
 	}

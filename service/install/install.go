@@ -143,7 +143,7 @@ func (h Config) installPrograms() (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("find this program: %w", err)
 	}
-	if err := os.MkdirAll(h.Dir.Path(userdir.Programs), userdir.DirMode); err != nil {
+	if err := durable.MkdirAll(h.Dir.Path(userdir.Programs), userdir.DirMode); err != nil {
 		return false, fmt.Errorf("make the folder for the programs: %w", err)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/internal/userhome"
@@ -167,7 +168,7 @@ func (m *teamMove) target() string {
 // makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
 func (u *upRun) makeFolder(ctx context.Context) error {
 	isNew := !u.Dir.Has()
-	if err := os.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
+	if err := durable.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
 		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
 	if u.move == nil || u.move.line == nil {

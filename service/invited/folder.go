@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/invitation"
 	"github.com/bizra/bizra/pci"
@@ -34,7 +35,7 @@ var ErrNotJoined = errors.New("this process has no invitation, and the one that 
 //
 // The line may be nil if another process has joined. This process can then renew the lease, but not join again.
 func Open(ctx context.Context, dir string, line *invitation.Line) (*Agent, error) {
-	if err := os.MkdirAll(dir, homefile.DirMode); err != nil {
+	if err := durable.MkdirAll(dir, homefile.DirMode); err != nil {
 		return nil, fmt.Errorf("make the folder for the agent's key: %w", err)
 	}
 

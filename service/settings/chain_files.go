@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/homefile"
 )
@@ -47,7 +47,7 @@ func (f chainFolder) DocumentText(_ context.Context, digest string) ([]byte, err
 
 // save writes the files that are missing or changed. The head comes last, so a crash leaves none without evidence.
 func (f chainFolder) save(verified *chain) error {
-	if err := os.MkdirAll(string(f), homefile.DirMode); err != nil {
+	if err := durable.MkdirAll(string(f), homefile.DirMode); err != nil {
 		return err
 	}
 	for name, text := range verified.texts {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/homefile"
 )
@@ -113,7 +114,7 @@ func cutOff(path string, data []byte) bool {
 
 // makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
 func makeHome(dir string) error {
-	if err := os.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
+	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
 		return fmt.Errorf("make the home of the hooks: %w", err)
 	}
 	if err := homefile.WriteOnce(filepath.Join(dir, FileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {

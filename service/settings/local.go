@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/service/homefile"
 )
 
@@ -15,7 +16,7 @@ import (
 // MakeLocal makes a folder a local home, unless it is a home already. dir must be absolute. Several processes may call
 // it at the same time.
 func MakeLocal(dir string) error {
-	if err := os.MkdirAll(dir, homefile.DirMode); err != nil {
+	if err := durable.MkdirAll(dir, homefile.DirMode); err != nil {
 		return err
 	}
 

@@ -188,7 +188,7 @@ func signedCopies() string {
 
 func saveSigned(dir string, f signedFile) error {
 	for _, path := range signedPaths(dir) {
-		err := os.MkdirAll(filepath.Dir(path), homefile.DirMode)
+		err := durable.MkdirAll(filepath.Dir(path), homefile.DirMode)
 		if err == nil {
 			err = homefile.WriteJSON(path, f, true)
 		}

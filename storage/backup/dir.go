@@ -164,14 +164,8 @@ func documentFile(digest [32]byte) string { return fmt.Sprintf("%x%s", digest, j
 
 // put replaces a file durably, and makes its directory.
 func put(path string, data []byte) error {
-	dir := filepath.Dir(path)
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		if err := os.MkdirAll(dir, dirMode); err != nil {
-			return fmt.Errorf("write the backup: %w", err)
-		}
-		if err := durable.SyncDirs(filepath.Dir(dir)); err != nil {
-			return err
-		}
+	if err := durable.MkdirAll(filepath.Dir(path), dirMode); err != nil {
+		return fmt.Errorf("write the backup: %w", err)
 	}
 	return durable.Replace(path, data)
 }

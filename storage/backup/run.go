@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -135,7 +136,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64) {}
 	}
-	if err := os.MkdirAll(string(cfg.Dir), dirMode); err != nil {
+	if err := durable.MkdirAll(string(cfg.Dir), dirMode); err != nil {
 		return report, fmt.Errorf("make the directory of the backup: %w", err)
 	}
 	if err := cfg.Dir.checkIsBackup(ctx); err != nil {
