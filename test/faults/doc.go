@@ -9,6 +9,7 @@
 // sync. Their faults are aimed at the files of these steps. Afterward, the node must finish the work, have every
 // acknowledged proof in its store or its archive, and also pass an audit.
 //
-// A killed process keeps everything that it has written, synced or not. Power failures are tested with file systems in
-// memory.
+// A killed process keeps everything that it has written, synced or not. So TestDurability works out from the system
+// calls what a power failure could lose, and checks that no guarantee relies on it. It runs on Linux, in the second
+// tier.
 package faults

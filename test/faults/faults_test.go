@@ -21,6 +21,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // Limits of one run.
@@ -133,6 +135,8 @@ type outcomes struct {
 // TestFaults runs every scenario with every point, or with as many random ones as -sample says. `make check-faults` and
 // `make check-soak` run it.
 func TestFaults(t *testing.T) {
+	program.Watch(t)
+
 	if _, err := exec.LookPath("strace"); err != nil {
 		t.Fatal("strace is missing; install it (Debian, Ubuntu: apt-get install strace)")
 	}
@@ -243,14 +247,6 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 	must(t, err)
 	r.env = append(os.Environ(), agedVariable+"="+string(text))
 	return r
-}
-
-// copyHome uses cp, which keeps sparse files sparse.
-func copyHome(t *testing.T, from, to string) {
-	t.Helper()
-	if text, err := exec.Command("cp", "-a", from, to).CombinedOutput(); err != nil {
-		t.Fatalf("copy a home: %v: %s", err, text)
-	}
 }
 
 // traced returns the calls as an argument of strace's option -e.

@@ -1,0 +1,246 @@
+package faults
+
+import (
+	"bytes"
+	"io"
+	"os"
+
+	"github.com/google/uuid"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// workload is what [TestDurability] traces. Its directory starts with the files of [week.passSixDays].
+//
+// A mark follows its operation at once, because a later sync would hide a missing one. While a node runs, a mark must
+// not cover files that the node writes in the background; [markStored] is for those.
+type workload struct{ *week }
+
+func (w workload) run() {
+	w.runNewRegion()
+	w.pruneAndSync()
+	w.restore()
+	w.governCalls()
+}
+
+// founder is the data directory of the new region's first voter. Its parents do not exist yet.
+const founder = "fresh/federation/a-1"
+
+// newRegion is a running region with one voter.
+type newRegion struct {
+	workload
+	voter    *node.Node
+	client   *client.Client
+	operator client.Sender
+}
+
+func (w workload) runNewRegion() {
+	fed, err := bootstrap.Open("durable", bootstrap.Shape{Voters: 1}, "a")
+	must(w.t, err)
+	must(w.t, fed.Write(w.path("fresh/federation")))
+	markDurable("creating a federation", "fresh")
+
+	r := newRegion{workload: w, voter: w.startNode(founder), operator: client.Operator(fed.Keys["operators/a.key"])}
+	markDurable("an election", founder+"/raft/raft.db")
+	markDurable("an election", founder+"/"+home.FileBootstrap)
+
+	r.client, err = client.New(client.Config{URLs: []string{r.voter.HTTPAddress()}})
+	must(w.t, err)
+	defer r.client.Close()
+
+	session := r.openSession()
+	r.awaitRaftSnapshot()
+	markStored("a Raft snapshot", founder+"/state", session)
+
+	r.erase(session)
+	r.addVoter()
+	must(w.t, r.voter.Close())
+	markDurable("stopping a voter", founder)
+}
+
+func (w workload) startNode(name string, join ...string) *node.Node {
+	cfg := config(w.path(name))
+	cfg.Join = join
+	cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
+	cfg.HTTP = "127.0.0.1:0"
+	cfg.API.Open = true
+
+	// Two voters under strace need the default timeouts.
+	cfg.Raft.HeartbeatTimeout = 0
+	cfg.Raft.ElectionTimeout = 0
+	cfg.Raft.LeaseTimeout = 0
+
+	n, err := start(w.t.Context(), cfg)
+	must(w.t, err)
+	return n
+}
+
+// openSession submits a proof with an attachment.
+func (r newRegion) openSession() (session string) {
+	session = "session-" + uuid.NewString()
+	attachment := "attachment-" + uuid.NewString()
+	data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": attachment})
+	must(r.t, err)
+
+	payload := &client.Payload{Action: action.SessionOpen, Data: data, StateHash: new(string)}
+	proof, err := r.client.Complete(r.t.Context(), payload, client.Sender{Key: fsmtest.Key(session), AgentID: session})
+	must(r.t, err)
+
+	r.accepted(r.client.Submit(r.t.Context(), proof.Submission()))
+	markStored("a receipt", founder+"/raft/wal", session)
+	markStored("a receipt", founder+"/texts", attachment)
+	return session
+}
+
+func (r newRegion) accepted(receipt *client.Receipt, err error) {
+	r.t.Helper()
+	if err != nil || !receipt.Accepted() {
+		r.t.Fatalf("submit a proof: got %+v, %v; want it accepted", receipt, err)
+	}
+}
+
+// awaitRaftSnapshot submits proofs until a snapshot covers all earlier ones. That takes two snapshots, because the
+// first may have begun already.
+func (r newRegion) awaitRaftSnapshot() {
+	pointer := r.path(founder + "/snapshots/pointer")
+	for range 2 {
+		before, _ := os.ReadFile(pointer) // missing at first
+		check.Eventually(r.t, check.Patience, "a Raft snapshot", func() bool {
+			r.openSession()
+			now, _ := os.ReadFile(pointer)
+			return !bytes.Equal(now, before)
+		})
+	}
+}
+
+// erase erases the attachment of a session from the voter and from a backup.
+func (r newRegion) erase(session string) {
+	r.backUp(r.voter, "backups/a")
+	markDurable("a first backup", "backups")
+
+	r.accepted(operate.Erase(operate.Erasure{Session: session}).Submit(r.t.Context(), r.client, r.operator))
+	check.Eventually(r.t, check.Patience, "the erasure", func() bool {
+		_, err := os.Stat(r.path(founder + "/texts/erased"))
+		return err == nil
+	})
+
+	r.backUp(r.voter, "backups/a")
+	markDurable("a backup with an erasure", "backups")
+}
+
+// addVoter adds a voter. It receives a Raft snapshot, because the log is truncated.
+func (r newRegion) addVoter() {
+	ctx := r.t.Context()
+	doc := r.voter.Document()
+	key := r.createReplica("second/home", doc)
+
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key}}}
+	admit := operate.Action{Name: action.AccessGrant, Data: batch.Data(doc, "a")}
+	r.accepted(admit.Submit(ctx, r.client, r.operator))
+	second := r.startNode("second/home", r.voter.Addresses()...)
+
+	change := operate.VoterChange{Joins: &operate.NewVoter{Name: "replica", Key: key}}
+	r.accepted(change.Action().Submit(ctx, r.client, r.operator))
+	operator := &operate.Operator{Client: r.client}
+	must(r.t, operator.Await(ctx, change))
+
+	// A majority of two includes both.
+	markStored("a receipt of two voters", "second/home/raft/wal", r.openSession())
+	must(r.t, second.Close())
+	markDurable("stopping an added voter", "second")
+}
+
+// createReplica creates the data directory of a read replica, and returns its key.
+func (w workload) createReplica(name string, doc *federation.Document) federation.Key {
+	created, _, err := home.LockNew(w.path(name))
+	must(w.t, err)
+	markDurable("creating a node key", name)
+
+	must(w.t, created.SaveMember(home.Identity{Version: 1, Name: "replica", Region: "a", Role: home.RoleMember}, doc))
+	markDurable("joining a region", name)
+	must(w.t, created.Unlock())
+	return created.NodeKey.Public()
+}
+
+// pruneAndSync makes the old voter pack, write a state snapshot and prune. A read replica then needs a state sync, and
+// sets its old store aside.
+func (w workload) pruneAndSync() {
+	ctx := w.t.Context()
+	voter := Aged{Keep: 2, Archive: w.path("lagging"), First: 2 * ledger.TileWidth}
+	must(w.t, voter.with(ctx, w.path("voter"), func(n agedNode) error {
+		must(w.t, voter.work(ctx, n, busyDay, &w.out))
+		markDurable("pruning", "voter/state.snapshots")
+
+		w.backUp(n.Node, "complete")
+		markDurable("a backup with a snapshot", "complete")
+		return nil
+	}))
+	markDurable("stopping a pruned voter", "voter")
+
+	// Without its archive, the voter cannot send the pruned entries.
+	must(w.t, Aged{}.with(ctx, w.path("voter"), func(n agedNode) error {
+		replica := Aged{Keep: retention.All, Join: n.Addresses(), First: 3 * ledger.TileWidth, Size: w.size()}
+		return replica.Victim(ctx, w.path("away"), io.Discard)
+	}))
+	markDurable("a state sync", "away")
+}
+
+// restore restores the old region from its backup, and begins its next generation.
+func (w workload) restore() {
+	w.createReplica("restored", agedFederation().Document)
+	options := offline.RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { w.t.Error(err) }}
+	_, err := offline.RestoreOrSalvage(w.t.Context(), w.path("restored"), backup.Dir(w.path("complete")), options)
+	must(w.t, err)
+	markDurable("a restore", "restored")
+
+	recovery, err := offline.OpenRecovery(w.t.Context(), offline.RecoveryConfig{Home: w.path("restored")})
+	must(w.t, err)
+	must(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
+	must(w.t, recovery.Close())
+	markDurable("recovering a region", "restored")
+}
+
+// governCalls puts a result and a denial into the outbox of a new workstation.
+func (w workload) governCalls() {
+	governor, err := govern.Open(w.path("workstation"))
+	must(w.t, err)
+	defer governor.Store.Close()
+	markDurable("setting up a workstation", "workstation")
+
+	ask := func(command string, want effect.Verdict) *govern.Call {
+		input, err := pci.FromGo(map[string]any{"command": command})
+		must(w.t, err)
+
+		call := &govern.Call{Agent: "claude-code", Session: "s", ID: uuid.NewString(), Tool: "Bash", Input: input}
+		if got := governor.Before(w.t.Context(), call); got.Verdict != want {
+			w.t.Fatalf("evaluate %q: got %+v, want %v", command, got, want)
+		}
+		return call
+	}
+
+	// After the record, the governor stores what it learned from the result, without a sync.
+	must(w.t, governor.After(w.t.Context(), ask("ls recorded-call", effect.Allow), govern.Result{}))
+	markStored("recording a result", "workstation/calls.db-wal", "recorded-call")
+
+	ask("rm -rf /", effect.Deny)
+	markDurable("a denial", "workstation")
+
+	must(w.t, governor.SetProjectLink("project", govern.ProjectLink{}))
+	markDurable("changing a setting", "workstation")
+}
