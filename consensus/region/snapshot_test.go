@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -686,4 +687,29 @@ func TestReplacedStateIsSetAside(t *testing.T) {
 			t.Errorf("the home has no old state after a snapshot (%v)", err)
 		}
 	})
+}
+
+// Raft truncates its log in one goroutine, and sends snapshots in others. This test is for the race detector.
+func TestLogIsTruncatedWhileSnapshotsAreSent(t *testing.T) {
+	const index = 7
+	s := &snapshots{dir: t.TempDir(), current: &pointer{Index: index}}
+
+	var running sync.WaitGroup
+	for range outgoingMax {
+		running.Go(func() {
+			if _, _, err := s.reserve("latest"); err != nil {
+				t.Error(err)
+			}
+		})
+		running.Go(func() {
+			if first := s.needed(); first != 0 && first != index {
+				t.Errorf("the receivers need Raft entry %d, want none or %d", first, index)
+			}
+		})
+	}
+	running.Wait()
+
+	if first := s.needed(); first != index {
+		t.Errorf("with all snapshots reserved, the receivers need Raft entry %d, want %d", first, index)
+	}
 }
