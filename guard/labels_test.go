@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -338,8 +337,7 @@ func TestPatternsAgreeWithGit(t *testing.T) {
 		"[0-9].txt", "a/[!x]*", "{a,b}", "*.md !a/y.md", "a/*.* !*.md a/z.md",
 	} {
 		writeFile(t, string(project)+"/.gitignore", strings.ReplaceAll(patterns, " ", "\n"))
-		check := exec.CommandContext(t.Context(), "git", append([]string{"check-ignore"}, files...)...)
-		check.Dir = string(project)
+		check := gitCommand(t, string(project), append([]string{"check-ignore"}, files...)...)
 		ignored, err := check.Output()
 		if err != nil {
 			t.Fatalf("git ignores nothing for %s: %v", patterns, err)

@@ -26,11 +26,17 @@ func repository(t *testing.T, files map[string]string) string {
 	return dir
 }
 
+// gitCommand returns a git command that ignores the user's configuration, ignore file and GIT_ variables.
+func gitCommand(t *testing.T, dir string, args ...string) *exec.Cmd {
+	command := exec.CommandContext(t.Context(), "git", args...)
+	command.Dir = dir
+	command.Env = []string{"PATH=" + os.Getenv("PATH"), "GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1"}
+	return command
+}
+
 func git(t *testing.T, dir string, args ...string) {
 	t.Helper()
-	git := exec.CommandContext(t.Context(), "git", args...)
-	git.Dir = dir
-	if out, err := git.CombinedOutput(); err != nil {
+	if out, err := gitCommand(t, dir, args...).CombinedOutput(); err != nil {
 		t.Fatalf("git %v: %v\n%s", args, err, out)
 	}
 }
