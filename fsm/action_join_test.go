@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // gatehouse is a rig for the access actions. Keys are named by their labels. The key of an invitation has the label
@@ -336,6 +337,8 @@ func TestARevokedKeyNeverReturns(t *testing.T) {
 }
 
 func TestAThousandJoinsBringNoQuota(t *testing.T) {
+	check.E2E(t)
+
 	const joins, proofsPerDay = 1000, 5
 	h := newGatehouse(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = proofsPerDay })
 	h.accepted(h.invites(pods(grant.Agent, joins/4)))

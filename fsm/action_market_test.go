@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const (
@@ -299,6 +300,8 @@ func TestMarketComesLater(t *testing.T) {
 // coefficient is within its limit after each epoch. A restart and a re-executed ledger give the same market, and
 // altered outcomes are detected.
 func TestMarketThroughTheMachine(t *testing.T) {
+	check.E2E(t)
+
 	fed := fsmtest.New(1, 3, fsmtest.Market, fsmtest.Lenient)
 	codes, did := map[pci.Code]int{}, map[string]int64{}
 	met := []pci.Code{

@@ -9,11 +9,13 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const (
@@ -29,9 +31,10 @@ const (
 // lea in finance and legal.
 type shop struct{ *gatehouse }
 
-func newShop(t *testing.T, rules string) shop {
+func newShop(t *testing.T, rules string, changes ...func(*federation.Document)) shop {
 	t.Helper()
-	s := shop{newGatehouse(t, withLayer(rules), fsmtest.Unlimited)}
+	changes = append([]func(*federation.Document){withLayer(rules), fsmtest.Unlimited}, changes...)
+	s := shop{newGatehouse(t, changes...)}
 	s.replicas("one", "two")
 	s.addApprover("boss", "pods", "finance")
 	s.addApprover("fay", "fay", "finance")
@@ -283,7 +286,9 @@ func TestARequestExpires(t *testing.T) {
 }
 
 func TestOnlyARecordedQuestionIsARequest(t *testing.T) {
-	s := newShop(t, byFinance+refundsLimit)
+	s := newShop(t, byFinance+refundsLimit, func(d *federation.Document) {
+		d.Constitution.Limits.StateMismatchesPerMinute = 60
+	})
 	s.refuses(s.asks("one", 900), ruleDenies)
 	s.wantState(900, "")
 	s.want(pci.RejectSchema, s.refunds("one", 1, "request", "a plain text"))
@@ -297,6 +302,8 @@ func TestOnlyARecordedQuestionIsARequest(t *testing.T) {
 }
 
 func TestRequestsAreBounded(t *testing.T) {
+	check.E2E(t)
+
 	s := newShop(t, "- {name: own, ask: {tool: refund}, within: 10m}")
 	amount := int64(0)
 	pass := func(millis int64) {

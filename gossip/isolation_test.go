@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -33,6 +34,8 @@ func (w *world) chatter(d time.Duration) {
 }
 
 func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
+	check.E2E(t)
+
 	for name, hangUp := range map[string]bool{"connections end": true, "connections hang": false} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, 3, 2, func(t *testing.T, w *world) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -23,6 +24,8 @@ func (w *world) publications(n *node, payload string) (times int) {
 }
 
 func TestAnnouncementsReachLatePeers(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, 2, 3, 0, func(t *testing.T, w *world) {
 		registry := prometheus.NewRegistry()
 		for _, n := range w.all() {

@@ -20,10 +20,13 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // A root can make up levels above itself. That must not stop the anchors between two honest federations below it.
 func TestAnchorsGoOnWithoutAChain(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		l := startLinked(t, "world", nil, 0, oneVoter())
 		for level := range certificate.LevelsMax {
@@ -72,6 +75,8 @@ func (l *linked) anchorsWithoutAChain() {
 
 // Two federations that are each other's parent have no root. They stop anchoring and say why, until one is the root.
 func TestACycleReachesNoRoot(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		first, second := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
 		atRoot := second.status("a").RootSize

@@ -34,6 +34,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // linked is a federation whose nodes have a closed HTTP API, and anchor in region a of a parent.
@@ -296,6 +297,8 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 // because the root's answers take longer than the leaf's interval. The leaf also has more pending anchors than it may
 // name.
 func TestTheChainAdvancesUnderSteadyLoad(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		root := startLinked(t, "world", nil, 0, oneVoter())
 		root.proxy.Store(new(func(h http.Handler) http.Handler {
@@ -322,6 +325,8 @@ func TestTheChainAdvancesUnderSteadyLoad(t *testing.T) {
 }
 
 func TestAChildAsksItsParentLittle(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
 		count := func() (requests int64, anchors int) {
@@ -376,6 +381,8 @@ func withFalseChains(change func(chain map[string]any)) func(http.Handler) http.
 }
 
 func TestAChildNeverWaitsForItsParent(t *testing.T) {
+	check.E2E(t)
+
 	answering := func(f http.HandlerFunc) func(http.Handler) http.Handler {
 		return func(http.Handler) http.Handler { return f }
 	}
@@ -441,6 +448,8 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 }
 
 func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		three := Config{Regions: 1, Voters: 3}
 		parent, child := anchoredPair(t, three, three)
@@ -518,6 +527,8 @@ func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 }
 
 func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
+	check.E2E(t)
+
 	for name, c := range map[string]struct {
 		cause func(parent, child *linked)
 		says  string

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // badDay is a world with parts that are slow or half reachable, but not dead. Its fields are nodes of region a.
@@ -119,6 +120,8 @@ func (d *badDay) awaitEntry(at *Node, index int64, limit time.Duration) {
 }
 
 func TestAVoterCatchesUpOverASlowLink(t *testing.T) {
+	check.E2E(t)
+
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
 		noError(t, d.follower.Stop())
 		var last int64
@@ -141,6 +144,8 @@ func TestAVoterCatchesUpOverASlowLink(t *testing.T) {
 }
 
 func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
+	check.E2E(t)
+
 	onABadDay(t, 2, func(t *testing.T, d *badDay) {
 		d.slowLink(append([]*Node{d.member}, d.Nodes("b")...)...)
 		last := d.burst(d.member, 400)
@@ -183,6 +188,8 @@ func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 }
 
 func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
+	check.E2E(t)
+
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
 		d.partition("one port", func(from, to *Node) bool {
 			return (from == d.member || to == d.member) && from != d.follower && to != d.follower
@@ -251,6 +258,8 @@ func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
 }
 
 func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
+	check.E2E(t)
+
 	for _, delay := range []time.Duration{300 * time.Millisecond, 2 * time.Second} {
 		onABadDay(t, 1, func(t *testing.T, d *badDay) {
 			d.leader.machine.writeDelay.Store(int64(delay))

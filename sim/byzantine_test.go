@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // seals returns the seals in a region's ledger, as its leader has them.
@@ -279,6 +280,8 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 
 // One of seven regions signs an invented checkpoint, and another one cosigns everything. Two votes certify nothing.
 func TestARegionThatVotesForEverything(t *testing.T) {
+	check.E2E(t)
+
 	withOwnLedgers(t, func(c *Config) { c.Regions = 7 }, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "f", w.submit(t, "f", 2))
 		before := w.Auditor.Certified("f")
@@ -320,6 +323,8 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 
 // Replayed messages change nothing, and receivers write no Raft entries for them.
 func TestOldMessagesReplayed(t *testing.T) {
+	check.E2E(t)
+
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		for range 4 {
 			for _, r := range w.Regions() {

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // forgery returns a region's ledger with one more proof, which a known agent has signed but the region never committed.
@@ -158,6 +159,8 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 // TestAMemberKeepsWhatItsRegionHasLost: every voter loses its disk, and the region starts again. The member may have
 // the last copy of the certified entries. It continues to serve them, and does not accept the region's new ledger.
 func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		member := w.Nodes("a")[3]
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 5))

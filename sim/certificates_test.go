@@ -3,11 +3,15 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestAMemberAsksForCertificates: gossip announced a certificate while a member was down, and does not repeat it. The
 // member gets the certificate from its own region.
 func TestAMemberAsksForCertificates(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		member := w.Nodes("a")[w.cfg.Voters]
 		knows := func(region string) int64 {
@@ -43,6 +47,8 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 // TestAVoterThatRestartsAsksForCertificates: nobody announces the certificates of idle regions again, so a restarted
 // voter must request them.
 func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "b", w.submit(t, "b", 3))
 		w.quiet(t, 2*time.Minute)
@@ -76,6 +82,8 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 // TestACertificateOfBeforeIsNotMeasured: a restarted node reports an old certificate again. This does not count as a
 // measurement.
 func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.quiet(t, 10*time.Second) // everything is certified

@@ -11,12 +11,15 @@ import (
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestLeaderDiesAtEveryPointOfAChain kills the leader while a session's steps are on their way: after each number of
 // them is committed, and at each stage of the Raft entry with the others. A message takes 1 ms. Each step must be
 // recorded once, and in order.
 func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
+	check.E2E(t)
+
 	const micro = time.Microsecond
 	states := []session.State{
 		session.Init, session.Computing, session.Validated, session.Computing, session.Validated, session.Terminated,

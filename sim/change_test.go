@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChanges begins with")
@@ -183,6 +184,8 @@ func (w *World) votes(name string) (taken bool) {
 // join, leave, are replaced, get new keys and are readmitted. No certificates contradict each other, every node catches
 // up, and every region is attested in the end.
 func TestFederationChanges(t *testing.T) {
+	check.E2E(t)
+
 	regions := *changeRegions
 	bubble(t, func(c *Config) {
 		c.Regions = regions

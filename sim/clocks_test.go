@@ -7,11 +7,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestARegionWhoseClocksWereAheadServesAgain: most clocks of a region, and those of its agents, are ahead for 25 s.
 // After they are corrected, the region accepts proofs within seconds, and the others attest them.
 func TestARegionWhoseClocksWereAheadServesAgain(t *testing.T) {
+	check.E2E(t)
+
 	t.Run("two of three", func(t *testing.T) { servesAgain(t, 3, time.Hour) })
 	t.Run("the only one", func(t *testing.T) { servesAgain(t, 1, 400*24*time.Hour) })
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // cutOff cuts or restores all links between some regions and the others.
@@ -158,6 +159,8 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 // An isolated region continues, reports that it is isolated, and is attested once it is reachable again. The others do
 // not wait.
 func TestARegionCutOff(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.cutOff(true, "a")
@@ -193,6 +196,8 @@ func TestARegionCutOff(t *testing.T) {
 
 // A federation that is split in halves attests nothing and loses nothing.
 func TestRegionsSplitInHalves(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		for _, r := range w.Regions() {
 			w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
@@ -226,6 +231,8 @@ func TestRegionsSplitInHalves(t *testing.T) {
 
 // A slow region is attested late and does not delay the others.
 func TestASlowRegion(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		const more = time.Second
 		usual := w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
@@ -256,6 +263,8 @@ func TestASlowRegion(t *testing.T) {
 // A region crashes, and catches up after a long time: its own ledger from Raft's log, and the mirrors from the other
 // regions.
 func TestARegionDownForLong(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		before := w.submit(t, "d", 3)
 		w.attested(t, 20*time.Second, "d", before)
@@ -295,6 +304,8 @@ func TestARegionDownForLong(t *testing.T) {
 
 // Voters crash one after the other. No acknowledged proof is lost, and new leaders continue the attestation.
 func TestVotersThatCrash(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, nil, func(t *testing.T, w *World) {
 		leaders := map[*Node]bool{}
 		for round := range 9 {

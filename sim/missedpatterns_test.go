@@ -7,10 +7,13 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Nobody announces the pattern any more when the nodes return, and their own ledger does not have it.
 func TestNodesFetchMissedPatterns(t *testing.T) {
+	check.E2E(t)
+
 	for name, c := range map[string]struct {
 		first   int // the nodes of region b from this one on are away
 		restart bool

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // retaining configures four regions of one voter, with the default history_days and a retention period.
@@ -109,6 +110,8 @@ func (w *World) passDay(t *testing.T) {
 }
 
 func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
+	check.E2E(t)
+
 	changes := map[string]func(*testing.T, *World, *federation.Document){
 		"removal":     func(_ *testing.T, _ *World, d *federation.Document) { d.RemoveRegion("d") },
 		"readmission": func(t *testing.T, w *World, d *federation.Document) { w.readmit(t, d, "d", w.kept(t, "d")) },

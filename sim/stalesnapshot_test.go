@@ -11,6 +11,7 @@ import (
 	snapshots "github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func (w *World) wantCertificate(t *testing.T, origin string) {
@@ -206,6 +207,8 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 
 // No mirror of a was replayed from entry 0, so trust in its state must be carried from each key set to the next.
 func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)

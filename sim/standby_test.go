@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // manyRegions is enough regions for the mirrors on voters that do not lead to be standbys.
@@ -11,6 +13,8 @@ const manyRegions = 18
 // TestAVoterThatStoodByTakesOver: the quorum needs regions whose leaders have failed. The new leaders' mirrors were
 // standbys, and the regions must still vote.
 func TestAVoterThatStoodByTakesOver(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *World) {
 		names := w.Regions()
 		standing := func() (standing, following int) {

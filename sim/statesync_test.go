@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // pruningRegions configures regions of one voter and one member, which keep entries for two days.
@@ -73,6 +74,8 @@ func (w *World) wantAllPrunedWithoutAlarm(t *testing.T) {
 
 // After 30 days, the hashes that prove the region's lock are pruned too.
 func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
+	check.E2E(t)
+
 	for _, days := range []int{6, 30} {
 		t.Run(fmt.Sprint(days, " days"), func(t *testing.T) {
 			bubble(t, pruningRegions(4), func(t *testing.T, w *World) {

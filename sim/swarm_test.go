@@ -12,11 +12,15 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestSwarm runs random plans: usually eight faults in a small federation. BIZRA_SEED sets the first seed, and
 // BIZRA_SWARM the number of runs.
 func TestSwarm(t *testing.T) {
+	check.E2E(t)
+
 	seed, runs := uint64(9), 1
 	if text := os.Getenv("BIZRA_SEED"); text != "" {
 		var err error
@@ -34,7 +38,7 @@ func TestSwarm(t *testing.T) {
 		seed := seed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// The test's own log is lost if a node panics or the test times out.
-			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n",
+			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_E2E=1 BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n",
 				seed)
 			t.Log(SeedCaveat)
 
@@ -124,6 +128,8 @@ func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
 
 // TestStrangersFollowFromTheSeed checks that two runs of a plan have the same peers, including those that a fault adds.
 func TestStrangersFollowFromTheSeed(t *testing.T) {
+	check.E2E(t)
+
 	senders := func() map[peer.ID]bool {
 		var mu sync.Mutex
 		seen := map[peer.ID]bool{}

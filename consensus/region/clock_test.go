@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestClockOffset(t *testing.T) {
@@ -74,6 +76,8 @@ func (n *node) stamp(proof string) (ahead time.Duration, err error) {
 // TestOneWrongClockStampsNothing changes the leader's clock by an hour while proofs are committed, with three or two
 // voters running. No entry may get the wrong time, because log time cannot go back.
 func TestOneWrongClockStampsNothing(t *testing.T) {
+	check.E2E(t)
+
 	for i, jump := range []time.Duration{time.Hour, -time.Hour, time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
 			var c *cluster

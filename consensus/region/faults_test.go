@@ -21,6 +21,8 @@ import (
 //
 // RAPID_SEED repeats a run. With virtual time, most of it is the same, but not all.
 func TestRandomFaults(t *testing.T) {
+	check.E2E(t)
+
 	first := check.Seed(t)
 	for _, seed := range []uint64{first, first + 1} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

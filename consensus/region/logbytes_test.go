@@ -50,6 +50,8 @@ func TestLogIsCutByBytes(t *testing.T) {
 
 // A few large entries must cause a snapshot like many small ones, and the log must stay within its limit of bytes.
 func TestLargeEntriesMakeASnapshotDue(t *testing.T) {
+	check.E2E(t)
+
 	synctest.Test(t, func(t *testing.T) {
 		const snapshotBytes, trailingBytes = 4 << 20, 2 << 20
 		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {

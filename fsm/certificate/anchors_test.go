@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -40,7 +41,8 @@ func TestNoTreeBundleWithAChangedBitVerifies(t *testing.T) {
 	}
 
 	for i := range text {
-		for bit := range 8 {
+		for n := range check.ByTier(1, 8) {
+			bit := (i + n) % 8
 			text[i] ^= 1 << bit
 			if certificate.VerifyBundleOf(text, root, ledger).Valid() {
 				t.Errorf("the bundle is valid with bit %d of byte %d changed: %s", bit, i, text[max(0, i-40):i+1])

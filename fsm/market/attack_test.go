@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // crowd is the number of holders in a market under attack.
@@ -58,6 +59,8 @@ func credits(micro int64) float64 { return float64(micro) / credit }
 // TestAttackHoarder lets an owner with more credits than all others together buy and declare as much as the gate
 // allows.
 func TestAttackHoarder(t *testing.T) {
+	check.E2E(t)
+
 	m := town(t, crowd)
 	grant(t, m, start, "hoarder", 100_000_000)
 	bought := 0
@@ -119,6 +122,8 @@ func TestAttackHoarder(t *testing.T) {
 // TestAttackSplitter lets one owner with many names declare the minimum with each of them, in order to force the others
 // down.
 func TestAttackSplitter(t *testing.T) {
+	check.E2E(t)
+
 	for _, names := range []int{5_000, 20_000, 40_000} {
 		t.Run(fmt.Sprint(names), func(t *testing.T) {
 			m := town(t, crowd-names)

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -108,7 +109,14 @@ func everyTarget(ids ...string) []string {
 		}
 	}
 
+	// The first tier encodes each route with one id only.
+	plainIDs := ids[check.ByTier(1, len(ids)):]
 	for _, target := range slices.Collect(maps.Keys(all)) {
+		segments := strings.Split(target, "/")
+		if slices.ContainsFunc(plainIDs, func(id string) bool { return slices.Contains(segments, id) }) {
+			continue
+		}
+
 		for i := 1; i < len(target); i++ {
 			if target[i] == '/' || target[i-1] == '/' {
 				all[fmt.Sprintf("%s%%%02X%s", target[:i], target[i], target[i+1:])] = true

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
@@ -28,7 +29,7 @@ func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
 		})
 	}
 
-	for i := range 2000 {
+	for i := range check.ByTier(100, 2000) {
 		l, err := h.OwnCalls(ctx)
 		if err != nil {
 			t.Fatal(err)

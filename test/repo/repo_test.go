@@ -136,14 +136,27 @@ func traces(t *testing.T, root string) (findings []string) {
 		`^(?:<{7}|>{7}) `,
 	}, "|"))
 
+	// The regular expression takes seconds for the whole repository, so it sees only lines with a part of a pattern.
+	parts := []string{"/wor", "/roo", "/User", "/tmp/b", "/shar", "farm", ".librar", "issues sho", ".org", "<<<", ">>>"}
+
 	for _, path := range files(t, root, ``) {
 		if path == "go.sum" || strings.HasSuffix(path, "/go.sum") {
 			continue
 		}
-		text := read(t, root, path)
-		for _, at := range trace.FindAllStringIndex(text, -1) {
-			findings = append(findings, fmt.Sprintf("%s:%d: %q exists only on a developer's machine, or is left from a merge",
-				path, 1+strings.Count(text[:at[1]], "\n"), strings.TrimSpace(text[at[0]:at[1]])))
+
+		// TestGitleaksRulesEqualUpstream shows that nothing in this file comes from us.
+		if path == "guard/secret/gitleaks/gitleaks.toml" {
+			continue
+		}
+
+		for i, line := range strings.Split(read(t, root, path), "\n") {
+			if !slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(line, part) }) {
+				continue
+			}
+			for _, found := range trace.FindAllString(line, -1) {
+				findings = append(findings, fmt.Sprintf("%s:%d: %q exists only on a developer's machine, or is left from a merge",
+					path, i+1, strings.TrimSpace(found)))
+			}
 		}
 	}
 

@@ -5,12 +5,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestACertificateThatItsRegionLostIsMadeUpFor: a leader is cut off from its own region but still reaches the others.
 // It gets its seals certified, announces that, and fails. The other regions must not assume that its region has the
 // certificate. With four waiting seals a region makes no further one, so it would never be attested again.
 func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
+	check.E2E(t)
+
 	for _, seals := range []int{1, fsm.UncertifiedSealsMax} {
 		w := newWorld(t, 4, 3)
 		z := w.regions["a"]

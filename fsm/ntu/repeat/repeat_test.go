@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/plot"
 )
 
@@ -114,6 +115,8 @@ func likeReports(n int) (texts []Text) {
 
 // TestWork checks the bound up to a million words, and that the plot in the docs shows these counts.
 func TestWork(t *testing.T) {
+	check.E2E(t)
+
 	var worst, usual, pairs []plot.Point
 	for _, n := range []int{250, 1000, 4000, 16_000, 64_000, 250_000, 1_000_000} {
 		count := func(name string, texts []Text) plot.Point {

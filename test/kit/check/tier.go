@@ -19,6 +19,15 @@ func E2E(t testing.TB) {
 	}
 }
 
+// ByTier returns quick in the first tier, and thorough with BIZRA_E2E=1. With it, an expensive test of a guarantee
+// stays in the first tier with fewer cases.
+func ByTier(quick, thorough int) int {
+	if E2EEnabled() {
+		return thorough
+	}
+	return quick
+}
+
 // Nightly skips a test unless BIZRA_NIGHTLY=1, which `make test-all` sets. A test begins with it if it needs a quiet
 // machine or an outside program.
 func Nightly(t testing.TB) {
