@@ -29,9 +29,9 @@ func TestHandshakesIgnoreClocks(t *testing.T) {
 	}
 
 	for _, ahead := range []time.Duration{3 * time.Hour, -50 * 365 * 24 * time.Hour} {
-		program := wrongclock.Copy(t, os.Args[0], ahead)
+		self := wrongclock.Copy(t, os.Args[0], ahead)
 		for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
-			t.Run(fmt.Sprint(name, " ", ahead), func(t *testing.T) { meetWrongClock(t, program, listen, ahead) })
+			t.Run(fmt.Sprint(name, " ", ahead), func(t *testing.T) { meetWrongClock(t, self, listen, ahead) })
 		}
 	}
 }
@@ -52,8 +52,8 @@ func dialOnRequest(t *testing.T, listen string) {
 	}
 }
 
-func meetWrongClock(t *testing.T, program *wrongclock.Program, listen string, atStart time.Duration) {
-	other := exec.Command(program.Path, "-test.run=^TestHandshakesIgnoreClocks$")
+func meetWrongClock(t *testing.T, self *wrongclock.Program, listen string, atStart time.Duration) {
+	other := exec.Command(self.Path, "-test.run=^TestHandshakesIgnoreClocks$")
 	other.Env = append(os.Environ(), otherHostListens+"="+listen)
 	other.Stderr = os.Stderr
 	requests, err1 := other.StdinPipe()
@@ -89,6 +89,6 @@ func meetWrongClock(t *testing.T, program *wrongclock.Program, listen string, at
 			t.Fatal("a host passed for the holder of another key")
 		}
 
-		program.Set(t, other.Process.Pid, 0)
+		self.Set(t, other.Process.Pid, 0)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 func succeed(t *testing.T, err error) {
@@ -130,6 +131,8 @@ func fillDisk(t *testing.T) (makeRoom func()) {
 // The disk fills before the voter has flushed its state, which stops the voter, and before the agent has its key.
 func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	check.Nightly(t)
+	program.Watch(t)
+
 	if !onSmallDisk(t) {
 		return
 	}

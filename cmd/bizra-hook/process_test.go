@@ -20,19 +20,14 @@ import (
 	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
-// build builds the programs and returns the path of bizra-hook. If the test measures coverage, so do they.
+// build builds the programs and returns the path of bizra-hook.
 func build(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
-	args := []string{"build", "-o", dir}
-	if os.Getenv("GOCOVERDIR") != "" {
-		args = append(args, "-cover", "-coverpkg=github.com/bizra/bizra/...")
-	}
-	if out, err := exec.Command("go", append(args, ".", "../bizra-guard")...).CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	program.Build(t, dir, "bizra-hook", "bizra-guard")
 	return filepath.Join(dir, "bizra-hook")
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // standIn returns the configuration of a script that imitates a node.
@@ -48,6 +49,7 @@ func soon(t *testing.T) context.Context {
 
 func TestNodeIsStartedAndStopped(t *testing.T) {
 	check.E2E(t)
+	program.Watch(t)
 
 	n := start(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+ready+forever)
 	r, err := n.Ready(soon(t))
@@ -72,6 +74,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 
 func TestNodeIsKilledAndPaused(t *testing.T) {
 	check.E2E(t)
+	program.Watch(t)
 
 	n := start(t, ready+"while :; do echo tick >&2; sleep 0.02; done\n")
 	if _, err := n.Ready(soon(t)); err != nil {
@@ -87,6 +90,7 @@ func TestNodeIsKilledAndPaused(t *testing.T) {
 
 func TestNodeFails(t *testing.T) {
 	check.E2E(t)
+	program.Watch(t)
 
 	cases := map[string]struct {
 		script string

@@ -13,10 +13,13 @@ import (
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // TestScreenshots takes the screenshots in docs/guides/log.md. `make check-screenshots` runs it.
 func TestScreenshots(t *testing.T) {
+	program.Watch(t)
+
 	s := newSite(t, func(c *page.Config) { c.Calls = scoredCalls{Index: sample} })
 	stopped, err := sample.List(t.Context(), client.ActivityQuery{Text: "terraform destroy", Limit: 1})
 	if err != nil || len(stopped.Calls) != 1 {

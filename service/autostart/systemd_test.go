@@ -15,11 +15,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // TestSystemd runs the service under a separate `systemd --user`. `make check-systemd` runs the test. It needs systemd
 // and dbus-daemon.
 func TestSystemd(t *testing.T) {
+	program.Watch(t)
+
 	runtime, config := t.TempDir(), t.TempDir()
 	bus := "unix:path=" + filepath.Join(runtime, "bus")
 	for name, value := range map[string]string{

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // verifyInNode runs the TypeScript verifier, as it is built for the pages.
@@ -24,6 +25,8 @@ verify(readFileSync(process.argv[1]), readFileSync(process.argv[2]));`
 // TestArchiveOnS3 needs the two mounts of docs/guides/backup.md, which `make check-archive` makes. The verifiers of
 // Go, Python and TypeScript accept the bundles from there.
 func TestArchiveOnS3(t *testing.T) {
+	program.Watch(t)
+
 	mounts := os.Getenv("BIZRA_MOUNTS")
 	if mounts == "" {
 		t.Fatal("BIZRA_MOUNTS is not set: run `make check-archive`")

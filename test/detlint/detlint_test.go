@@ -4,9 +4,13 @@ import (
 	"testing"
 
 	"golang.org/x/tools/go/analysis/analysistest"
+
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 func TestFindings(t *testing.T) {
+	program.Watch(t) // analysistest runs `go list`
+
 	// least is the minimum number of findings, so that a package that is not checked fails the test.
 	for path, least := range map[string]int{"order": 10, "floats": 20} {
 		found := 0

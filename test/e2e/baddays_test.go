@@ -117,7 +117,7 @@ var badDays = []badDay{
 			l.region.Leader()
 			l.region.binary = program
 			l.operate("invite", "reader")
-			l.region.binary = built.bizra
+			l.region.binary = built(l.t).bizra
 			correct()
 			l.work()
 		},

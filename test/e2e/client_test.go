@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -177,11 +178,7 @@ func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python st
 
 // pythonSubmits runs the example of docs/reference/http.md with only Python's standard library.
 func pythonSubmits(t *testing.T, r *Region, agent *workload.Agent, python string) {
-	root, err := Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	root := program.Root(t)
 	seed := agent.Signer.Key.(*pci.PrivateKey).Seed()
 	out, errOut, code := Run(t, hex.EncodeToString(seed[:]), python, filepath.Join("testdata", "pure.py"),
 		filepath.Join(root, "docs", "examples", "submit.py"), r.Voters[2].Ready.HTTP, agent.Signer.AgentID)

@@ -119,7 +119,7 @@ func (d *demo) honest() []*Node { return slices.Concat(d.a.Voters, d.b.Voters, d
 func (d *demo) submit(code int, to *Node, input string, flags ...string) (stdout, stderr string) {
 	d.t.Helper()
 	args := append([]string{"submit", "--node", to.Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder"}, flags...)
-	stdout, stderr, exited := Run(d.t, input, built.bizra, args...)
+	stdout, stderr, exited := Run(d.t, input, built(d.t).bizra, args...)
 	if exited != code {
 		d.t.Fatalf("bizra %s: exit code %d, want %d\n%s%s", args, exited, code, stdout, stderr)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,7 +28,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 		Dir: t.TempDir(), Log: t.Output(),
 		Env: []string{
 			"HOME=" + t.TempDir(), "BIZRA_HOME=", "BIZRA_NODE=",
-			"PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH"),
+			"PATH=" + built(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
 		},
 	}
 

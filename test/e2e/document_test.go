@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // agentStandIn replaces Claude Code. For two tool calls, it runs the hook from its settings, as the CLI does.
@@ -52,12 +53,12 @@ func newReader(t *testing.T) *reader {
 		t.Fatalf("the documents use port 8420: stop `bizra dev` or whatever else listens there: %v", err)
 	}
 
-	root, err := Root()
+	root := program.Root(t)
 	dir, home := t.TempDir(), t.TempDir()
 	programs := filepath.Join(home, ".local", "bin")
-	err = errors.Join(err, l.Close(), os.MkdirAll(programs, 0o700), os.WriteFile(filepath.Join(programs, "claude"), []byte(agentStandIn), 0o700), // a program
+	err = errors.Join(l.Close(), os.MkdirAll(programs, 0o700), os.WriteFile(filepath.Join(programs, "claude"), []byte(agentStandIn), 0o700), // a program
 		os.Symlink(filepath.Join(root, "Makefile"), filepath.Join(dir, "Makefile")), os.Symlink(filepath.Join(root, "test"), filepath.Join(dir, "test")),
-		os.Symlink(filepath.Dir(built.bizra), filepath.Join(dir, "bin")),
+		os.Symlink(built(t).dir, filepath.Join(dir, "bin")),
 		os.WriteFile(filepath.Join(dir, "bin", "bizra-lake"), []byte("#!/bin/sh\necho 'bizra-lake is not built for this test' >&2\nexit 1\n"), 0o700))
 	if err != nil {
 		t.Fatal(err)
@@ -69,7 +70,7 @@ func newReader(t *testing.T) *reader {
 		"PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH"),
 	}
 	t.Cleanup(func() {
-		down := exec.Command(built.bizra, "down", "--purge", "--yes")
+		down := exec.Command(built(t).bizra, "down", "--purge", "--yes")
 		down.Env = append(os.Environ(), env...)
 		if out, err := down.CombinedOutput(); err != nil {
 			t.Errorf("bizra down: %v\n%s", err, out)
@@ -126,7 +127,7 @@ func TestConstitutionDocument(t *testing.T) {
 
 	env := []string{
 		"HOME=" + t.TempDir(), "BIZRA_HOME=",
-		"PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH"),
+		"PATH=" + built(t).dir + string(os.PathListSeparator) + os.Getenv("PATH"),
 	}
 	var log strings.Builder
 	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: t.TempDir(), Log: &log, Env: env}); err != nil {

@@ -310,7 +310,7 @@ func TestDrillDemo(t *testing.T) {
 	hosts := place(t, newRegion(t))
 	for i, v := range append(d.honest(), d.d.Voters...) {
 		ip := lan(11 + i%len(hosts))
-		v.binary = hosts[i%len(hosts)].Program(built.bizra)
+		v.binary = hosts[i%len(hosts)].Program(built(t).bizra)
 		v.listen, v.http = fmt.Sprintf("/ip4/%s/tcp/%d", ip, 4420+i), fmt.Sprintf("%s:%d", ip, 8420+i)
 	}
 	d.run()

@@ -37,7 +37,7 @@ func paste(t *testing.T, dir string, args ...string) *pasted {
 	}
 	defer out.Close()
 
-	c := exec.Command(built.bizra, args...)
+	c := exec.Command(built(t).bizra, args...)
 	c.Env = append(os.Environ(), "BIZRA_HOME="+dir)
 	c.Stdout = out
 	c.Stderr = out
@@ -93,8 +93,8 @@ func TestJoinDev(t *testing.T) {
 	}
 
 	key := filepath.Join(dir, "agent.key")
-	Run(t, "", built.bizra, "keygen", "--out", key)
-	if out, errOut, code := Run(t, `{"action":"session.open","data":{"session":"s"}}`, built.bizra, "submit", "--key", key, "--node", two.HTTP); code != 0 {
+	Run(t, "", built(t).bizra, "keygen", "--out", key)
+	if out, errOut, code := Run(t, `{"action":"session.open","data":{"session":"s"}}`, built(t).bizra, "submit", "--key", key, "--node", two.HTTP); code != 0 {
 		t.Fatalf("a proof through the member: %s%s", out, errOut)
 	}
 

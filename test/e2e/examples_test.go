@@ -9,13 +9,14 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // TestGoExamples builds and runs the Go programs in examples. test/sdk/test_examples.py runs the support agent.
 func TestGoExamples(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", dir, "../../examples/...")
+	build := program.Command(t, "go", "build", "-ldflags", "-s -w", "-o", dir, "./examples/...")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the examples: %v\n%s", err, out)
 	}

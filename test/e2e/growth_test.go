@@ -344,7 +344,7 @@ func (g *growth) copies() {
 	dir, home := filepath.Join(g.r.Dir, "backup"), filepath.Join(g.r.Dir, "member")
 	run := func(args ...string) time.Duration {
 		began := time.Now()
-		if said, err := exec.CommandContext(g.b.Context(), built.bizra, args...).CombinedOutput(); err != nil {
+		if said, err := exec.CommandContext(g.b.Context(), built(g.b).bizra, args...).CombinedOutput(); err != nil {
 			g.b.Fatalf("bizra %v: %v: %s", args, err, said)
 		}
 		return time.Since(began).Round(time.Second / 10)

@@ -118,13 +118,13 @@ func TestGuardLosesNoRecord(t *testing.T) {
 		command []string
 		stop    func(g *guardChild)
 	}{
-		{[]string{built.bizra, "guard"}, func(g *guardChild) { // Ctrl-C, which the parent survives
+		{[]string{built(t).bizra, "guard"}, func(g *guardChild) { // Ctrl-C, which the parent survives
 			_ = syscall.Kill(-g.Process.Pid, syscall.SIGINT)
 			g.begin("after", "rm -rf ~", "deny")
 			g.finish("1")
 			g.exit(0)
 		}},
-		{[]string{built.guard}, func(g *guardChild) { // the input stays open
+		{[]string{built(t).guard}, func(g *guardChild) { // the input stays open
 			g.finish("1")
 			g.begin("after", "rm -rf ~", "deny")
 			_ = g.Process.Signal(syscall.SIGTERM)
@@ -132,13 +132,13 @@ func TestGuardLosesNoRecord(t *testing.T) {
 				t.Errorf("after SIGTERM: %v, want the exit code 0; the log: %s", err, &g.log)
 			}
 		}},
-		{[]string{built.guard}, func(g *guardChild) {
+		{[]string{built(t).guard}, func(g *guardChild) {
 			_ = g.out.Close()
 			g.send("an answer to this breaks the pipe")
 			g.send(`{"op":"finish","session":"s","call":"1","output":"%s"}`, strings.Repeat("large ", 20<<20/6))
 			g.exit(0)
 		}},
-		{[]string{"/bin/sh", "-c", `mkfifo pipe; exec 3<&0; "$0" <pipe & exec cat <&3 >pipe`, built.guard}, func(g *guardChild) { // cat is the parent
+		{[]string{"/bin/sh", "-c", `mkfifo pipe; exec 3<&0; "$0" <pipe & exec cat <&3 >pipe`, built(t).guard}, func(g *guardChild) { // cat is the parent
 			g.finish("1")
 			g.begin("after", "rm -rf ~", "deny")
 			_ = g.Process.Kill()
@@ -165,7 +165,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	u := newUser(t)
 	u.up()
 	running := func(id string) *guardChild {
-		g := u.guard(built.guard)
+		g := u.guard(built(t).guard)
 		g.begin(id, "ls "+id, "allow")
 		return g
 	}
@@ -215,7 +215,7 @@ func newContainer(t *testing.T) *container {
 		voter:   r.Voters[0],
 		app:     newUser(t),
 		person:  upWithApprover(t),
-		command: []string{built.guard},
+		command: []string{built(t).guard},
 	}
 
 	c.person.signs("up", "--team", laptopLine(r, c.voter, "ada", "--owner", "shop"))
@@ -227,7 +227,7 @@ func newContainer(t *testing.T) *container {
 		c.command = []string{
 			"unshare", "-Urm", "sh", "-ec",
 			`mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
-			built.guard, volume, c.person.home, r.Dir,
+			built(t).guard, volume, c.person.home, r.Dir,
 		}
 	}
 

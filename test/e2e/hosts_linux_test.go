@@ -139,7 +139,7 @@ func (h *hostsTour) command(host, line string) *exec.Cmd {
 
 	command := h.network.Host(host).Command("bash", "-c", line)
 	command.Dir = home
-	command.Env = []string{"HOME=" + home, "TERM=dumb", "PATH=" + filepath.Dir(built.bizra) + ":/usr/bin:/bin"}
+	command.Env = []string{"HOME=" + home, "TERM=dumb", "PATH=" + built(h.t).dir + ":/usr/bin:/bin"}
 	return command
 }
 

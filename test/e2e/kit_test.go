@@ -3,9 +3,11 @@ package e2e
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,11 +16,44 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
-// built contains the paths of the programs under test.
-var built struct{ bizra, hook, guard string }
+var programsFlag = flag.String("programs", "", "use the programs in this directory, and build none")
+
+// programs contains the paths of the programs under test.
+type programs struct{ dir, bizra, hook, guard string }
+
+// build is shared by all tests.
+var build struct {
+	dir       string
+	once      sync.Once
+	succeeded bool
+}
+
+// built returns the programs under test. The first call builds them.
+func built(t testing.TB) programs {
+	t.Helper()
+	dir := *programsFlag
+	if dir == "" {
+		dir = build.dir
+		build.once.Do(func() {
+			program.Build(t, dir, "bizra", "bizra-hook", "bizra-guard", "bizra-sim")
+			build.succeeded = true
+		})
+		if !build.succeeded {
+			t.Fatal("an earlier test could not build the programs")
+		}
+	}
+
+	return programs{
+		dir:   dir,
+		bizra: filepath.Join(dir, "bizra"),
+		hook:  filepath.Join(dir, "bizra-hook"),
+		guard: filepath.Join(dir, "bizra-guard"),
+	}
+}
 
 func TestMain(m *testing.M) {
 	os.Exit(run(m)) //nolint:forbidigo // TestMain has nobody to return an error to
@@ -31,19 +66,13 @@ func run(m *testing.M) int {
 	}
 
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
-	if err == nil {
-		defer os.RemoveAll(dir)
-		err = build(dir, "./cmd/...")
-	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+	defer os.RemoveAll(dir)
 
-	in := func(name string) string { return filepath.Join(dir, name) }
-	built.bizra = in("bizra")
-	built.hook = in("bizra-hook")
-	built.guard = in("bizra-guard")
+	build.dir = dir
 	return m.Run()
 }
 

@@ -143,7 +143,7 @@ func (l *lab) place(n *Node) {
 func (l *lab) start(name string) { l.nodes[name].Start("--join", l.nodes["a-2"].Ready.Address) }
 
 func (l *lab) addUser(name string) *user {
-	program := l.Host(name).Program(built.bizra) // first, so that the host outlives the user's service
+	program := l.Host(name).Program(built(l.t).bizra) // first, so that the host outlives the user's service
 	u := newUser(l.t)
 	u.program = program
 	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
@@ -193,7 +193,7 @@ func (l *lab) fallBehind(name string, proofs int, rate string) {
 
 // skew restarts nodes with their clocks ahead. correct sets the clocks right while the nodes run, as NTP does.
 func (l *lab) skew(ahead time.Duration, names ...string) (program string, correct func()) {
-	wrong := wrongclock.Copy(l.t, built.bizra, ahead)
+	wrong := wrongclock.Copy(l.t, built(l.t).bizra, ahead)
 	for _, name := range names {
 		l.nodes[name].Stop()
 		l.nodes[name].Use(l.Host(name).Program(wrong.Path))

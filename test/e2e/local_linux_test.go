@@ -11,7 +11,7 @@ func TestUpTakesOverLocalMode(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
 
-	program := u.guard(built.bizra, "guard", "--local")
+	program := u.guard(built(t).bizra, "guard", "--local")
 	program.begin("1", "make test", "allow")
 	program.finish("1")
 	waiting := program.begin("2", "npm publish", "wait")
@@ -33,7 +33,7 @@ func TestUpTakesOverLocalMode(t *testing.T) {
 		t.Errorf("the ledger has the results %v, want one from before bizra up and one from after", got)
 	}
 
-	withoutOption := u.guard(built.bizra, "guard")
+	withoutOption := u.guard(built(t).bizra, "guard")
 	withoutOption.begin("3", "make test", "allow")
 	withoutOption.exit(0)
 }

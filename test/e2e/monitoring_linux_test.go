@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -27,7 +28,7 @@ import (
 func TestMonitoring(t *testing.T) {
 	// On a fresh machine, compiling takes longer than the test waits for data.
 	checker := filepath.Join(t.TempDir(), "check")
-	if out, err := exec.CommandContext(t.Context(), "go", "-C", "../../deploy/monitoring", "build", "-o", checker, ".").CombinedOutput(); err != nil {
+	if out, err := program.Command(t, "go", "-C", "deploy/monitoring", "build", "-o", checker, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build deploy/monitoring: %v\n%s", err, out)
 	}
 	regions := BootstrapFederation(t, Options{

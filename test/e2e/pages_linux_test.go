@@ -182,7 +182,7 @@ func TestPagesOfAFederation(t *testing.T) {
 // TestPagesOfTheSimulator checks the report of a run with a Byzantine region.
 func TestPagesOfTheSimulator(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report.html")
-	if out, errOut, code := Run(t, "", filepath.Join(filepath.Dir(built.bizra), "bizra-sim"), "--scenario", "two-copies", "--small", "--html", report); code != 0 {
+	if out, errOut, code := Run(t, "", filepath.Join(built(t).dir, "bizra-sim"), "--scenario", "two-copies", "--small", "--html", report); code != 0 {
 		t.Fatalf("bizra-sim: exit %d\n%s%s", code, out, errOut)
 	}
 	browse(t, map[string]any{"task": "report", "address": "file://" + report}, nil)

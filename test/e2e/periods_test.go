@@ -108,7 +108,7 @@ func startPeriods(b *testing.B) *periods {
 func (p *periods) leapTo(day int) {
 	p.day = day
 	ahead := time.Duration(day-1) * 24 * time.Hour
-	program := wrongclock.Copy(p.b, built.bizra, ahead)
+	program := wrongclock.Copy(p.b, built(p.b).bizra, ahead)
 
 	p.own.Set(p.b, os.Getpid(), ahead)
 	for _, r := range p.regions {

@@ -23,40 +23,11 @@ import (
 // Patience limits every wait without a limit of its own. It is much longer than a busy machine needs.
 const Patience = check.Patience
 
-// build compiles commands of this module into a directory. If the test itself measures coverage, so do the commands.
-func build(dir string, packages ...string) error {
-	root, err := Root()
-	if err != nil {
-		return err
-	}
-
-	args := []string{"build", "-ldflags", "-s -w", "-o", dir}
-	if measuresCoverage() {
-		args = append(args, "-cover", "-coverpkg=./...")
-	}
-
-	c := exec.Command("go", append(args, packages...)...)
-	c.Dir = root
-	if out, err := c.CombinedOutput(); err != nil {
-		return fmt.Errorf("go build %s: %w\n%s", strings.Join(packages, " "), err, out)
-	}
-	return nil
-}
-
 // coverageDir is the environment variable with the directory for the counters of a program built with -cover. `go test
 // -cover` sets it.
 const coverageDir = "GOCOVERDIR"
 
 func measuresCoverage() bool { return os.Getenv(coverageDir) != "" }
-
-// Root returns the module's directory.
-func Root() (string, error) {
-	out, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module: %w", err)
-	}
-	return filepath.Dir(strings.TrimSpace(string(out))), nil
-}
 
 // Options configures regions.
 type Options struct {
@@ -121,7 +92,7 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 	dir := filepath.Join(t.TempDir(), o.Name)
 	for _, region := range names {
 		r := &Region{
-			t: t, binary: cmp.Or(o.Binary, built.bizra), flags: o.Flags, Dir: dir, Name: region,
+			t: t, binary: cmp.Or(o.Binary, built(t).bizra), flags: o.Flags, Dir: dir, Name: region,
 			Document: filepath.Join(dir, "federation.json"), Operator: filepath.Join(dir, "operators", region+".key"),
 		}
 		for i := range o.Voters {

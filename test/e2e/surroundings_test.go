@@ -18,7 +18,7 @@ func wrapped(t *testing.T, line string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "bizra")
 	script := fmt.Sprintf("#!/bin/bash\nBIZRA='%s'\nif [ \"$1\" != node ]; then exec \"$BIZRA\" \"$@\"; fi\n%s\n",
-		built.bizra, line)
+		built(t).bizra, line)
 	if err := os.WriteFile(path, []byte(script), 0o700); err != nil { // it must be executable
 		t.Fatal(err)
 	}

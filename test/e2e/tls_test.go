@@ -62,7 +62,7 @@ func TestTLS(t *testing.T) {
 	}
 
 	status := func(authority string) (string, error) {
-		c := exec.CommandContext(t.Context(), built.bizra, "status", "--node", n.Ready.HTTP)
+		c := exec.CommandContext(t.Context(), built(t).bizra, "status", "--node", n.Ready.HTTP)
 		c.Env = append(os.Environ(), "SSL_CERT_FILE="+authority)
 		out, err := c.CombinedOutput()
 		return string(out), err

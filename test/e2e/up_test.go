@@ -112,7 +112,7 @@ func TestUp(t *testing.T) {
 	if _, stderr, code := u.run("down", "--purge"); code != 1 || !strings.Contains(stderr, "--yes") {
 		t.Errorf("purge without a terminal: exit %d, %s", code, stderr)
 	}
-	u.program = built.bizra
+	u.program = built(t).bizra
 	u.must("down", "--purge", "--yes")
 	if _, err := os.Stat(filepath.Join(u.home, ".bizra")); err == nil {
 		t.Error("after --purge there is still ~/.bizra")
@@ -230,7 +230,7 @@ func TestUpExplains(t *testing.T) {
 			}
 
 			u.sameFiles("after the error", before)
-			u.program = built.bizra
+			u.program = built(t).bizra
 		})
 	}
 }

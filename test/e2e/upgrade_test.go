@@ -22,7 +22,7 @@ func TestUpgradeUnderLoad(t *testing.T) {
 	stop := load(t, "upgrade", 4, r.Agent("first", &record, r.Voters...), r.Agent("second", &record, r.Voters...))
 	reach(t, &record, 50)
 	versions := map[string]bool{}
-	for _, binary := range []string{built.bizra, old, built.bizra} {
+	for _, binary := range []string{built(t).bizra, old, built(t).bizra} {
 		for _, v := range r.Voters {
 			v.Stop()
 			v.Use(binary)

@@ -50,7 +50,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	n.AwaitListening()
 	n.AwaitLog(0, "this node's invitation expires soon")
 	secure := func(args ...string) string {
-		out, errOut, _ := Run(t, "", "env", append([]string{"SSL_CERT_FILE=" + cert, built.bizra}, args...)...)
+		out, errOut, _ := Run(t, "", "env", append([]string{"SSL_CERT_FILE=" + cert, built(t).bizra}, args...)...)
 		return out + errOut
 	}
 	status := secure("status", "--node", n.Ready.HTTP)

@@ -42,7 +42,7 @@ func newUser(t *testing.T) *user {
 	u := &user{
 		t:        t,
 		home:     home,
-		program:  built.bizra,
+		program:  built(t).bizra,
 		settings: filepath.Join(home, ".claude", "settings.json"),
 		before:   claudeSettings,
 	}
@@ -304,7 +304,7 @@ func (u *user) placePrograms(dir string) {
 		u.t.Fatal(err)
 	}
 
-	for _, from := range []string{built.bizra, built.hook, built.guard} {
+	for _, from := range []string{built(u.t).bizra, built(u.t).hook, built(u.t).guard} {
 		if err := os.Link(from, filepath.Join(dir, filepath.Base(from))); err != nil && !errors.Is(err, fs.ErrExist) {
 			text, rerr := os.ReadFile(from)
 			if err := errors.Join(rerr, os.WriteFile(filepath.Join(dir, filepath.Base(from)), text, 0o700)); err != nil { // must be executable

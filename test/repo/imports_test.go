@@ -5,13 +5,13 @@ import (
 	"go/parser"
 	"go/token"
 	"os"
-	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // layers lists the top-level folders from the top down. A package imports only its own folder and those after it.
@@ -124,7 +124,7 @@ var restrictions = []restriction{
 	{
 		packages: "guard/...",
 		only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
-			"github.com/zricethezav/gitleaks/v8/config github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm",
+			"github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm",
 		never: network + "os/exec",
 		why:   "the guard looks only at this machine, and runs no program, since an agent may have changed it",
 	},
@@ -184,7 +184,7 @@ type imports struct{ direct, linked, tests []string }
 // listImports returns the imports of each package of a module.
 func listImports(t *testing.T, root, module string) map[string]imports {
 	t.Helper()
-	list := exec.Command("go", "list", "-f",
+	list := program.Command(t, "go", "list", "-f",
 		`{{.ImportPath}}|{{join .Imports " "}}|{{join .Deps " "}}|{{join .TestImports " "}} {{join .XTestImports " "}}`, "./...")
 	list.Dir, list.Stderr = root, os.Stderr
 	out, err := list.Output()
@@ -352,7 +352,7 @@ func TestLakeIsApart(t *testing.T) {
 		"install-lake": true,
 		"image":        true,
 	} {
-		out, err := exec.Command("make", "-C", repository, "--dry-run", target).CombinedOutput()
+		out, err := program.Command(t, "make", "--dry-run", target).CombinedOutput()
 		if got := strings.Contains(string(out), "./cmd/bizra-lake"); err != nil || got != want {
 			t.Errorf("make %s builds bizra-lake: %v, want %v; error %v:\n%s", target, got, want, err, out)
 		}

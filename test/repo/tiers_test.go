@@ -23,13 +23,16 @@ type function struct {
 }
 
 // parseTests returns the functions in the test files of a folder. Without types, a method is known by its name and
-// number of parameters.
-func parseTests(t *testing.T, root, folder string) map[string][]function {
+// number of parameters. Files that need a build tag count only if it is among tags.
+func parseTests(t *testing.T, root, folder string, tags ...string) map[string][]function {
 	t.Helper()
 	positions, functions := token.NewFileSet(), map[string][]function{}
+	constraints := build.Default
+	constraints.BuildTags = tags
+
 	paths, _ := filepath.Glob(filepath.Join(root, folder, "*_test.go"))
 	for _, p := range paths {
-		if built, _ := build.Default.MatchFile(filepath.Split(p)); !built {
+		if built, _ := constraints.MatchFile(filepath.Split(p)); !built {
 			continue
 		}
 
@@ -100,9 +103,9 @@ func missorted(t *testing.T, root string) (findings []string) {
 	virtual := regexp.MustCompile(`^(synctest\.Test|rapid\.SyncTest)\(`)
 	tier := regexp.MustCompile(`^check\.(E2E|E2EEnabled|Nightly)\(`)
 	// What starts a process, a host, a node or Raft. The folder stands first, for the calls within a package.
-	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
+	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|program\.(Build|Command)|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
 		`nodetest\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
-	harmless := regexp.MustCompile(`^exec\.Command\w*\((t\.Context\(\), )?("git"|"sh"|"bash"|"go", "list")`)
+	harmless := regexp.MustCompile(`^(exec|program)\.Command\w*\((t, |t\.Context\(\), )?("git"|"sh"|"bash"|"go", "list")`)
 	polls := regexp.MustCompile(`^check\.(Eventually|Within)\(`)
 	patient := regexp.MustCompile(`^[^(]*\(([\w.]+, )?(check\.)?[pP]atience,`)
 	bounds := regexp.MustCompile(`^time\.Since\([\w.]+\) > `)
@@ -174,6 +177,51 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 	})
 	expect(t, missorted(t, root),
 		"a_test.go:6: a test in real time waits", "a_test.go:7: an upper bound", "TestUnmarked calls nodetest.Start")
+}
+
+// onlySkip returns the packages in which the first tier skips every test.
+func onlySkip(t *testing.T, root string) (packages []string) {
+	isTest := regexp.MustCompile(`^(Test|Fuzz|Example)`)
+	skips := regexp.MustCompile(`^check\.(E2E|Nightly)\(`)
+
+	for _, folder := range testFolders(t, root) {
+		functions := parseTests(t, root, folder)
+		mainCalls := slices.Collect(maps.Values(reach(functions, "TestMain")))
+		mainSkips := slices.Contains(mainCalls, "check.E2EEnabled()")
+
+		tests, skipped := 0, 0
+		for name := range functions {
+			if !isTest.MatchString(name) || name == "TestMain" {
+				continue
+			}
+
+			tests++
+			calls := slices.Collect(maps.Values(reach(functions, name)))
+			if mainSkips || slices.ContainsFunc(calls, skips.MatchString) {
+				skipped++
+			}
+		}
+
+		if tests > 0 && skipped == tests {
+			packages = append(packages, "./"+folder)
+		}
+	}
+
+	return packages
+}
+
+func TestFirstTierOmitsExactlyThePackagesThatOnlySkip(t *testing.T) {
+	want := "\nE2E_ONLY := " + strings.Join(onlySkip(t, repository), " ") + "\n"
+	if !strings.Contains(read(t, repository, "Makefile"), want) {
+		t.Errorf("the Makefile must have the line%s", want)
+	}
+
+	root := plant(t, map[string]string{
+		"go.mod":      "",
+		"a/a_test.go": "package a\nfunc TestSlow() { check.E2E(t) }",
+		"b/b_test.go": "package b\nfunc TestSlow() { check.E2E(t) }\nfunc Example() {}",
+	})
+	expect(t, onlySkip(t, root), "./a")
 }
 
 // neverRun finds modules with tests, and build tags of test files, that no check of test/tools/check.sh passes to `go

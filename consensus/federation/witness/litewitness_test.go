@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -36,9 +37,8 @@ func TestLitewitnessCosigns(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	program := filepath.Join(dir, "litewitness")
-	build := exec.Command("go", "build", "-modfile=test/tools/go.mod", "-o", program, "filippo.io/torchwood/cmd/litewitness")
-	build.Dir = "../../.."
+	binary := filepath.Join(dir, "litewitness")
+	build := program.Command(t, "go", "build", "-modfile=test/tools/go.mod", "-o", binary, "filippo.io/torchwood/cmd/litewitness")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build litewitness: %v\n%s", err, out)
 	}
@@ -62,7 +62,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	address := freeAddress(t)
 	hash := sha256.Sum256(public)
 	var log bytes.Buffer
-	run := exec.CommandContext(t.Context(), program, "-name=witness.example/lite", "-db="+filepath.Join(dir, "witness.db"),
+	run := exec.CommandContext(t.Context(), binary, "-name=witness.example/lite", "-db="+filepath.Join(dir, "witness.db"),
 		"-ssh-agent="+socket, "-key="+hex.EncodeToString(hash[:]), "-listen="+address)
 	run.Stderr, run.Stdout = &log, &log
 	if err := run.Start(); err != nil {

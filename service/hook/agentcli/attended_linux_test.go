@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 // openTerminal opens a pseudoterminal.
@@ -35,6 +37,8 @@ func openTerminal(t *testing.T) *os.File {
 
 // TestCanAsk: a CLI may only be told to ask if a person uses it at a terminal. Otherwise it would wait for ever.
 func TestCanAsk(t *testing.T) {
+	program.Watch(t)
+
 	tty := openTerminal(t)
 	nobody, answers, err := os.Pipe() // a pipe without input until the test ends
 	if err != nil {

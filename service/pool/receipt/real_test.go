@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 var answersMax = flag.Int("answers", 24, "most answers of each provider")
@@ -66,6 +67,8 @@ func (addsToPrompt) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // TestRealModel is `make check-inference`. One server runs at a time.
 func TestRealModel(t *testing.T) {
+	program.Watch(t)
+
 	type row struct {
 		name     string
 		want     []string

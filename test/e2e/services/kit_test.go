@@ -14,39 +14,17 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/program"
 )
 
 const patience = time.Minute
-
-// bizra is the path of the program under test.
-var bizra string
-
-func TestMain(m *testing.M) {
-	os.Exit(run(m)) //nolint:forbidigo // TestMain has nobody to return an error to
-}
-
-func run(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "bizra-services-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-
-	bizra = filepath.Join(dir, "bizra")
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", bizra, "./cmd/bizra")
-	build.Dir = "../../.."
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "%v\n%s", err, out)
-		return 1
-	}
-	return m.Run()
-}
 
 // region is a region of nodes, each in its own process.
 type region struct {
 	t     *testing.T
 	dir   string
+	bizra string // path of the program
 	first string // multiaddr of the node that was started first
 	nodes []string
 }
@@ -54,7 +32,9 @@ type region struct {
 func newRegion(t *testing.T, voters int) *region {
 	t.Helper()
 	dir := t.TempDir()
-	r := &region{t: t, dir: dir}
+	program.Build(t, dir, "bizra")
+
+	r := &region{t: t, dir: dir, bizra: filepath.Join(dir, "bizra")}
 	r.run("federation", "new", "--name", "demo", "--regions", "eu", "--voters", fmt.Sprint(voters), "--open-registration", "--out", filepath.Join(dir, "demo"))
 	return r
 }
@@ -62,7 +42,7 @@ func newRegion(t *testing.T, voters int) *region {
 // run runs a bizra command and returns its output.
 func (r *region) run(args ...string) string {
 	r.t.Helper()
-	out, err := exec.Command(bizra, args...).Output()
+	out, err := exec.Command(r.bizra, args...).Output()
 	if err != nil {
 		r.t.Fatalf("bizra %v: %v", args, err)
 	}
@@ -78,7 +58,7 @@ func (r *region) start(i int, http string, options ...string) (url string) {
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
-	node := exec.CommandContext(ctx, bizra, args...)
+	node := exec.CommandContext(ctx, r.bizra, args...)
 	node.Cancel = func() error { return node.Process.Signal(os.Interrupt) }
 	node.WaitDelay = patience
 	node.Stderr = os.Stderr
