@@ -9,14 +9,22 @@ export CGO_ENABLED ?= 0
 # Version that the binaries report. A release build is made at a tag.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 # Leaving out debug information makes the programs a third smaller. Stack traces stay complete.
+# The compiler still writes it: with -gcflags=all=-dwarf=false here, a plain `go test` would compile everything again.
 LDFLAGS := -s -w -X main.version=$(VERSION)
-# With fewer garbage collections, the compiler needs about a sixth less time. Its output is the same.
-FAST_COMPILER := -toolexec 'env GOGC=400 GOMEMLIMIT=1GiB'
+# The compiler and the linker collect garbage only near 1 GiB, which saves CPU time. Their output is the same.
+FAST_COMPILER := -toolexec 'env GOGC=off GOMEMLIMIT=1GiB'
 
 # A package whose tests take longer is assumed to hang.
 TEST_TIMEOUT ?= 15m
 # More flags for `go test`, such as -count=1 or -v.
 TEST_FLAGS ?=
+# The first tier skips every test of these packages, so it does not build their test binaries. test/repo checks the list.
+E2E_ONLY := ./cmd/bizra-hook ./node/dev ./node/page ./sdk/go/finder ./service ./service/hook/doctor ./test/e2e
+FIRST_TIER = $(filter-out $(E2E_ONLY),$(patsubst github.com/bizra/bizra/%,./%,$(shell $(GO) list -e -find ./...)))
+# test/e2e mostly waits, so it starts first and other packages compile meanwhile.
+TEST_PACKAGES = $(if $(filter 1,$(BIZRA_E2E)),./test/e2e ./...,$(FIRST_TIER))
+# The first tier has small heaps, and collects garbage less often. In the second, the programs under test would inherit that.
+TEST_ENV = $(if $(filter 1,$(BIZRA_E2E)),,GOGC=400)
 # What `make test-all` runs, one after the other.
 TEST_ALL ?= lint docs test-sdk $(addprefix check-,browser lake archive timed gates modules old-python mcp chart monitoring model twins inference processors faults drills upgrade race fuzz cover)
 # The other modules that `make lint` checks. The linter compiles their dependencies.
@@ -73,13 +81,14 @@ up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up`
 	@bin/bizra up $(UP_FLAGS)
 
 # The tests that block a commit draw the same random cases at every run, so only a change can make them fail. `make test-all` draws new ones.
-test test-e2e: export RAPID_SEED ?= 1
+test test-e2e check-main-e2e check-race-core: export RAPID_SEED ?= 1
 
 .PHONY: test
-# The programs are built first, because that compiles most dependencies and shows its progress. `make lint` runs vet.
-test: build ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
-	@echo "Testing. Each package prints a line when it is done. The first run takes six to ten minutes on two cores."
-	$(GO) test $(FAST_COMPILER) -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) ./...
+# The first step compiles most dependencies and shows its progress. `make lint` runs vet.
+test: ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
+	@test/tools/compile.sh $(FAST_COMPILER) ./node $(E2E_ONLY)
+	@echo "Testing. Each package prints a line when it is done. The first run takes several minutes on two cores."
+	@$(TEST_ENV) $(GO) test $(FAST_COMPILER) -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) $(TEST_PACKAGES)
 
 .PHONY: test-e2e
 test-e2e: ## Run `make test`, and with it the tests with real processes, sockets and Raft timers
@@ -122,10 +131,12 @@ docs-generate: ## Update the generated references in docs: commands, configurati
 	$(GO) -C storage/lake test -vet off -run '^TestCLIDocument$$' ./cmd/bizra-lake -rewrite
 
 .PHONY: image
+image: PLATFORMS = linux/$(shell $(GO) env GOARCH)
 # The folder has the layout that GoReleaser gives to the same Dockerfile.
-image: ca-bundle ## Build the container images localhost/bizra, localhost/bizra-sim and localhost/bizra-lake (needs buildah or docker)
+image: ca-bundle notices ## Build the container images localhost/bizra, localhost/bizra-sim and localhost/bizra-lake (needs buildah or docker)
 	@rm -rf bin/image && mkdir -p bin/image/deploy/docker && cp -r deploy/docker/home bin/image/deploy/docker/
-	mkdir bin/image/dist-files && cp dist-files/ca-certificates.crt bin/image/dist-files/
+	mkdir bin/image/dist-files && cp dist-files/{ca-certificates.crt,THIRD_PARTY_NOTICES} bin/image/dist-files/
+	cp LICENSE bin/image/
 	GOOS=linux $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/image/linux/$$($(GO) env GOARCH)/ ./cmd/bizra ./cmd/bizra-sim
 	$(BUILD_IMAGE) --build-arg TARGETPLATFORM=linux/$$($(GO) env GOARCH) -t localhost/bizra -f deploy/docker/Dockerfile bin/image
 	$(BUILD_IMAGE) --build-arg TARGETPLATFORM=linux/$$($(GO) env GOARCH) -t localhost/bizra-sim -f deploy/docker/sim.Dockerfile bin/image
@@ -135,6 +146,10 @@ image: ca-bundle ## Build the container images localhost/bizra, localhost/bizra-
 .PHONY: ca-bundle
 ca-bundle:
 	@mkdir -p dist-files && install -m 644 '$(CA_BUNDLE)' dist-files/ca-certificates.crt
+
+.PHONY: notices
+notices: ## Collect the licenses and notices of all dependencies in dist-files/THIRD_PARTY_NOTICES
+	PLATFORMS='$(PLATFORMS)' test/tools/licenses/notices.sh dist-files/THIRD_PARTY_NOTICES cmd/bizra* storage/lake/cmd/bizra-lake
 
 .PHONY: packages npm-package
 packages: ## Build the SDKs' wheels and npm packages for Linux and macOS into bin/packages (needs pip and npm)
@@ -153,10 +168,11 @@ release: ## Build the archives, deb and rpm packages, wheels and npm packages in
 	cp bin/packages/* dist/
 
 .PHONY: demo
-demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a Byzantine region, verify offline
+demo: ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a Byzantine region, verify offline
+	@test/tools/compile.sh $(FAST_COMPILER) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra
 	@echo "Preparing the demo."
-	@$(GO) test $(FAST_COMPILER) -vet off -c -o bin/e2e.test ./test/e2e
-	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)
+	@$(GO) test $(FAST_COMPILER) -vet off -ldflags '-s -w' -c -o bin/e2e.test ./test/e2e
+	@cd test/e2e && BIZRA_E2E=1 ../../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -programs '$(CURDIR)/bin' -narrate $(DEMO_FLAGS)
 
 .PHONY: clean
 clean: ## Remove what the targets built

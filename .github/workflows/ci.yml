@@ -16,6 +16,7 @@ concurrency:
   group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
+# Together, the jobs lint and test include the steps of `.ci/run full`.
 # Deploy runs when lint, test, build and security have passed. The job "all" runs at night and on request.
 jobs:
   lint:
@@ -41,8 +42,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {name: unit, steps: test}
-          - {name: end to end, steps: test-e2e}
+          - {name: unit and end to end, steps: test-e2e}
+          - {name: races and fuzzing, steps: check-race-core check-fuzz-five}
           - {name: SDKs and MCP, steps: test-sdk check-old-python check-mcp}
           - {name: coverage of 90 %, steps: check-cover}
           - {name: "FATE, SNR and Gini gates", steps: check-gates}
@@ -77,7 +78,7 @@ jobs:
     steps:
       - *checkout
       - *go
-      - run: make check-macos test
+      - run: make check-macos build test
       - name: Guard this user with launchd
         run: |
           bin/bizra up --yes

@@ -23,7 +23,42 @@ each() {
 	[ -z "$failed" ] || { echo "failed:$failed" >&2; return 1; }
 }
 
+# exactly 'NAME…' ARGUMENT… runs the tests with these names. Unlike `go test -run`, it fails if one does not exist or skips.
+exactly() {
+	local names test log=bin/check-$name.log
+	read -ra names <<<"$1"
+	if ! "$GO" test -vet off -count=1 -v -timeout "$timeout" -run "^($(IFS='|' && echo "${names[*]}"))\$" "${@:2}" >"$log"; then
+		cat "$log"
+		return 1
+	fi
+
+	for test in "${names[@]}"; do
+		grep "^--- PASS: $test " "$log" || { echo "$test did not run: update its name in $0" >&2; return 1; }
+	done
+}
+
+# GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
+# The detector still finds races, because it checks the happens-before order.
+# With the tag, Pebble uses zstd in Go, as our programs do. Compiling the C library would take long.
+race() {
+	CGO_ENABLED=1 GOMAXPROCS=1 "$GO" test -toolexec 'env GOGC=off GOMEMLIMIT=1GiB' -vet off -p "$(getconf _NPROCESSORS_ONLN)" \
+		-race -tags pebblegozstd -timeout "$timeout" "${test_flags[@]}" "$@"
+}
+
 case $name in
+main-e2e) ## Run the main end-to-end tests: the demo, the README, `bizra up`, the Go examples, crashes and durability (needs strace)
+	exactly 'TestDemo TestReadme TestUp TestGoExamples TestLeaderIsKilledUnderLoad TestAllAreKilledAndStartAgain TestDurability' \
+		./test/e2e ./test/faults
+	;;
+main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, packaging and MCP (needs Python with venv, and npm)
+	build
+	test/tools/sdk.sh main
+	;;
+race-core) ## Run the quick tests of Raft, the text store and shared outcomes with the race detector (needs a C compiler)
+	# These tests mostly work through files or long stretches of virtual time, which is slow here. check-race runs them.
+	slow='CrashWhile|Recovery|RaftLog|TornTail|StreamCarries|Outrun|FillsNoLog|ComesSoon|DoesNotUndo'
+	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,textstore} ./fsm/outcome
+	;;
 timed) ## Run the tests of all tiers one package at a time, and enforce their limits on real time (needs a quiet machine)
 	build
 	BIZRA_NIGHTLY=1 BIZRA_TIME_LIMITS=1 "$GO" test -vet off -p 1 -timeout "$timeout" "${test_flags[@]}" ./...
@@ -41,13 +76,14 @@ old-python) ## Test the Python SDK with Python 3.10, the oldest that it supports
 race) ## Test the concurrent packages with the race detector (needs a C compiler); FLAGS=./p2p for others
 	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,member,read,federation/attest/drive} ./gossip/... \
 		./node ./node/{anchor,api,enroll} ./sdk/go/client ./service ./service/{govern,outbox,store,hook/relay,attach,lines,mcp,gateway,pool} ./storage/memory \
-		./fsm/outcome ./fsm/store/... ./test/faults
-	# GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
-	# The detector still finds races, because it checks the happens-before order.
-	CGO_ENABLED=1 GOMAXPROCS=1 "$GO" test -vet off -p "$(getconf _NPROCESSORS_ONLN)" -race -timeout "$timeout" "$@"
+		./fsm ./fsm/outcome ./fsm/store/... ./consensus/textstore ./node/retention ./test/faults
+	race "$@"
 	;;
 fuzz) ## Run each fuzz target for 20 s; FUZZTIME=2m for longer, FLAGS=guard for one folder
 	test/tools/fuzz.sh "${FUZZTIME:-20s}" "$@"
+	;;
+fuzz-five) ## Run five fuzz targets for 10 s each; the next commit takes the next five, and FUZZ_TURN=7 repeats a turn
+	FUZZ_TURN=${FUZZ_TURN:-$(git rev-list --count HEAD || date +%-j)} test/tools/fuzz.sh "${FUZZTIME:-10s}"
 	;;
 cover) ## Run every test, print which part of each package they cover, and fail below 90 % in total
 	test/tools/cover.sh "${COVER_MIN:-90}" "$timeout"

@@ -3,6 +3,7 @@
 # usage: test/tools/fuzz.sh TIME [FOLDER…]
 #   TIME    per target, as go test -fuzztime takes it: 20s, 500x
 #   FOLDER  run only the targets in and below it, such as fsm or guard/secret
+# With FUZZ_TURN=N, it runs only the Nth group of five targets of the main module, and starts over after the last.
 #
 # If a target fails, go test writes the input into testdata/fuzz of its package.
 # Commit it with the fix, so that `go test` repeats it.
@@ -16,6 +17,11 @@ shift
 # Coverage guidance needs every package to be compiled again. For a run of a few seconds, that is not worth the time.
 guided=(-fuzz=.)
 [[ $fuzztime =~ ^[1-5]s$ ]] && guided=()
+modules=(. storage/lake)
+if [ -n "${FUZZ_TURN:-}" ]; then
+	guided=(-gcflags=-d=libfuzzer) # instruments only the package under test
+	modules=(.)
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -42,30 +48,47 @@ for folder in "$@"; do
 	[ -d "$folder" ] || { echo "fuzz: there is no folder $folder" >&2; exit 2; }
 done
 
-passed=0
-failed=()
+targets=()
 while IFS=$'\t' read -r package dir; do
 	[ -n "$dir" ] || continue
 	is_below "$dir" "$@" || continue
-	names=$(cat "$dir"/*_test.go 2>/dev/null | sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' | sort -u)
-	[ -n "$names" ] || continue
-	"$GO" test -C "$dir" -c "${guided[@]}" -o "$work/test" . # once, not for each target
-	for name in $names; do
-		echo "fuzz $package $name ($fuzztime)"
-		if run_target "$package" "$dir" "$name"; then
-			passed=$((passed + 1))
-			continue
-		fi
-		# The engine sometimes reports its own deadline at the end of a run as a failure
-		# (go.dev/issue/75804). Only that failure is retried, and only once.
-		if grep -q 'context deadline exceeded' "$log" && ! grep -q 'Failing input written' "$log" &&
-			run_target "$package" "$dir" "$name"; then
-			passed=$((passed + 1))
-			continue
-		fi
-		failed+=("$package $name")
+	for name in $(sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' "$dir"/*_test.go | LC_ALL=C sort -u); do
+		targets+=("$package $name $dir")
 	done
-done < <(for module in . storage/lake; do "$GO" list -C "$module" -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{"\t"}}{{.Dir}}{{end}}' ./...; done)
+done < <(for module in "${modules[@]}"; do "$GO" list -C "$module" -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{"\t"}}{{.Dir}}{{end}}' ./...; done)
+
+if [ -n "${FUZZ_TURN:-}" ] && [ "${#targets[@]}" -gt 5 ]; then
+	echo "fuzz: FUZZ_TURN=$FUZZ_TURN chooses five of ${#targets[@]} targets"
+	first=$((FUZZ_TURN * 5 % ${#targets[@]}))
+	twice=("${targets[@]}" "${targets[@]}")
+	targets=("${twice[@]:first:5}")
+fi
+
+passed=0
+failed=()
+compiled=
+for target in "${targets[@]}"; do
+	read -r package name dir <<<"$target"
+	if [ "$package" != "$compiled" ]; then
+		"$GO" test -C "$dir" -vet off -c "${guided[@]}" -o "$work/test" .
+		compiled=$package
+	fi
+
+	echo "fuzz $package $name ($fuzztime)"
+	if run_target "$package" "$dir" "$name"; then
+		passed=$((passed + 1))
+		continue
+	fi
+
+	# The engine sometimes reports its own deadline at the end of a run as a failure
+	# (go.dev/issue/75804). Only that failure is retried, and only once.
+	if grep -q 'context deadline exceeded' "$log" && ! grep -q 'Failing input written' "$log" &&
+		run_target "$package" "$dir" "$name"; then
+		passed=$((passed + 1))
+		continue
+	fi
+	failed+=("$package $name")
+done
 
 echo "fuzz: $passed targets passed, ${#failed[@]} failed"
 if [ "${#failed[@]}" -gt 0 ]; then

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Checks and tests the SDKs and `bizra mcp` with the real frameworks. It installs them into bin/sdk and two folders node_modules.
-# usage: test/tools/sdk.sh [python]     (python: only the tests of sdk/python; PYTHON=python3.10 chooses the interpreter)
+# usage: test/tools/sdk.sh [python|main]     (PYTHON=python3.10 chooses the interpreter)
+#   python  only the tests of sdk/python
+#   main    those and the tests of sdk/typescript
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -29,9 +31,11 @@ run() { # one failure does not hide the others
 run test/sdk/laptop pytest -q sdk/python/tests
 if [ "${1-}" != python ]; then
 	test/tools/packages.sh modules
+	run test/sdk/laptop npm test --silent --prefix sdk/typescript # runs tsc first
+fi
+if [ $# -eq 0 ]; then
 	run env -C sdk/python ruff check --config pyproject.toml . ../../examples ../../test/sdk ../../test/sdk/laptop ../../test/tools/gguf_from_hub.py
 	run env -C sdk/python mypy --strict
-	run test/sdk/laptop npm test --silent --prefix sdk/typescript # runs tsc first
 	if ! cmp -s test/sdk/{package-lock.json,node_modules/.installed}; then # MCP clients and servers
 		npm ci --prefix test/sdk --ignore-scripts --no-audit --no-fund --loglevel error
 		cp test/sdk/{package-lock.json,node_modules/.installed}
