@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func (w *World) wantCertificate(t *testing.T, origin string) {
@@ -211,6 +212,8 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 
 // No mirror of a was replayed from entry 0, so trust in its state must be carried from each key set to the next.
 func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
