@@ -1,0 +1,96 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const door = `package door
+
+func Opens(key, hour int, read, verify func() error) bool {
+	if err := read(); err != nil {
+		return false
+	}
+	if err := verify(); err != nil {
+		return false
+	}
+	if key != 7 || hour > 22 && hour < 24 {
+		return false
+	}
+	return hour >= 6
+}
+`
+
+const doorTest = `package door
+
+import "testing"
+
+func TestKey(t *testing.T) {
+	pass := func() error { return nil }
+	if Opens(1, 12, pass, pass) || !Opens(7, 12, pass, pass) {
+		t.Fail()
+	}
+	Opens(7, 3, pass, pass) // runs a check without needing it
+}
+`
+
+func TestGenerate(t *testing.T) {
+	mutants, err := generate("door.go", door)
+	var got []string
+	for _, m := range mutants {
+		got = append(got, strings.TrimPrefix(m.name, "door.go Opens: "))
+	}
+
+	want := []string{
+		"err != nil => false", "key != 7 => false", "hour > 22 && hour < 24 => false",
+		"hour > 22 => true", "hour < 24 => true", "hour >= 6 => true",
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got the mutants %q (%v), want %q", got, err, want)
+	}
+}
+
+func TestScopeAndEquivalentsMatchTheCode(t *testing.T) {
+	prog, err := readProgram("../../..", guarantees())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, reason := range equivalents() {
+		exists := slices.ContainsFunc(prog.mutants, func(m *mutant) bool { return m.name == name })
+		if !exists || reason == "" {
+			t.Errorf("equivalent.txt lists %q, which no longer exists or has no reason", name)
+		}
+	}
+}
+
+func TestARunFindsSurvivorsAndResumes(t *testing.T) {
+	check.E2E(t)
+	t.Chdir(t.TempDir())
+	err := os.CopyFS(".", fstest.MapFS{
+		"go.mod":            {Data: []byte("module github.com/bizra/bizra\ngo 1.26\n")},
+		"door/door.go":      {Data: []byte(door)},
+		"door/door_test.go": {Data: []byte(doorTest)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	opts := options{count: 10, only: regexp.MustCompile(""), dir: "results", budget: time.Hour}
+	for _, compiles := range []bool{true, false} {
+		var out strings.Builder
+		err := run(t.Context(), &out, []guarantee{{"doors", "door/door"}}, nil, opts)
+
+		hasScore := regexp.MustCompile(`total +2 +0 +4\n`).MatchString(out.String())
+		if err == nil || !hasScore || strings.Contains(out.String(), "compiling") != compiles {
+			t.Errorf("got %v after:\n%s\nwant 2 killed, 4 survivors, and a compilation: %t", err, &out, compiles)
+		}
+	}
+}
