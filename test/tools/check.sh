@@ -153,6 +153,9 @@ twins) ## Run 2,000 new generated attacks by Byzantine regions: about an hour of
 mutants) ## Disable each safety invariant in turn, and report whether the tests and the generated attacks notice: up to an hour; FLAGS='-only 5 -runs 50' for less
 	"$GO" run ./test/mutants "$@"
 	;;
+mutation) ## Switch off 200 random checks behind the guarantees, one at a time, and fail if no test notices; resumable; FLAGS='-skip 200 -count 50' draws new ones
+	"$GO" run ./test/mutants/random "$@"
+	;;
 repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compare every write to the network; FLAGS='7 8' for other seeds
 	make --no-print-directory build-repeatable
 	[ $# -gt 0 ] || set -- 1 2 3 4 5
