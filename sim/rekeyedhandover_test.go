@@ -1,0 +1,229 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+)
+
+// Retired keys can deceive their former owner through another late region. Of seven regions, a and g lie, and b and d
+// are late. The keys that d retires in version 6 forge a report for b's handover to version 4. Then b's true report ends
+// d's handover to version 5. So d's complete report for version 6 is no better than any other.
+func TestRetiredKeysDoNotDeceiveTheirOwnerThroughAnotherRegion(t *testing.T) {
+	t.Run("with retired keys", func(t *testing.T) { forkAfterNewKeys(t, true) })
+	t.Run("without retired keys", func(t *testing.T) { forkAfterNewKeys(t, false) })
+}
+
+func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
+	sevenRegions := func(c *Config) {
+		unprunedRegions(1)(c)
+		c.Regions = 7
+	}
+
+	bubble(t, sevenRegions, func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].read)
+		w.stopRegions(t, "b", "d")
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		certified := w.certifyUnaudited(t)
+
+		// Versions 2 and 3: h joins and f leaves. Region a keeps itself pending in h.
+		liars := w.admitHAndLie(t, fork)
+		defer liars.a.stop()
+		defer liars.g.stop()
+		liars.decide(t, w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("f") }).Document, "c", "e", "f", "h")
+		w.stopRegions(t, "f")
+		w.names = slices.DeleteFunc(w.names, func(name string) bool { return name == "f" })
+
+		// Versions 4 and 5 change no keys. Region b stays at the first, and d at the second.
+		liars.decide(t, w.Fed.Document.Next(), "c", "e", "h")
+		w.returnWithAPending(t, "b")
+		w.stopRegions(t, "b")
+		liars.decide(t, w.Fed.Document.Next(), "c", "e", "h")
+		w.returnWithAPending(t, "d")
+
+		// Version 6 gives d new keys, and a quorum adopts it.
+		rekeyed := w.Fed.Document.Next()
+		w.newKeys(t, rekeyed, "d")
+		w.approveIn(t, rekeyed, "d")
+		<-time.After(10 * time.Second)
+		w.stopRegions(t, "d")
+		liars.decide(t, rekeyed, "c", "e", "h")
+
+		w.cutOff(true, "c", "e", "h")
+		liars.publish(t, 4)
+		formerVoter := w.impersonate(t, w.Nodes("d")[0]) // its node key stands for that of a removed voter
+		if hasRetiredKeys {
+			for version := int64(2); version <= 4; version++ {
+				forgedD.adoptAndReport(w.documents[version], liars.decisions[version])
+			}
+			formerVoter.show(map[string]*handLedger{"b": forgedD})
+		}
+		w.startRegions(t, "b")
+		w.logHandoverLater(t, "b")
+		formerVoter.stop()
+
+		liars.publish(t, 5)
+		w.startRegions(t, "d")
+		w.logHandoverLater(t, "b", "d")
+
+		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		liars.publish(t, 6)
+		w.cutOff(false, "c", "e", "h")
+		w.awaitHandover(t, "b", "d")
+		w.logHandoverLater(t, "b", "d", "h")
+
+		note, lines := liars.a.askToCosignFork(t, fork, certified, rewritten, "b", "d", "h")
+		if len(lines) > 0 {
+			t.Errorf("%d honest regions cosigned a fork of the %d certified entries", len(lines), certified.Size)
+		}
+
+		var err error
+		lines["g"], err = certificate.Cosign(rewritten.Body(), "g", w.Fed.Cosign["g"], w.wallMillis()/1000)
+		noError(t, err)
+		if signed, err := certificate.Assemble(note, lines, rekeyed); err == nil {
+			if _, err := certificate.NewClient(rekeyed).Verify(signed); err == nil {
+				t.Errorf("the fork has a valid certificate under version %d", rewritten.Document)
+			}
+		}
+	})
+}
+
+// twoLiars has taken the place of regions a and g.
+type twoLiars struct {
+	w                *World
+	a, g             *impostor
+	truth, fork, ofG *handLedger
+	pastFork, pastG  map[int64]*handLedger // by the version in force
+	decisions        map[int64]*federation.Decision
+}
+
+// admitHAndLie puts version 2 in force, and shows the fork of a to the newcomer h.
+func (w *World) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
+	w.MakeByzantine("a").silent.Store(true)
+	second := w.admit(t, "h")
+	w.awaitHandover(t, "a", "c", "e", "f", "g")
+	w.quiet(t, 10*time.Second)
+	fork.adoptAndReport(w.Fed.Document, second)
+
+	liars := &twoLiars{
+		w:         w,
+		truth:     w.copyLedger(t, "a", w.Nodes("a")[0].read),
+		fork:      fork,
+		ofG:       w.copyLedger(t, "g", w.Nodes("g")[0].read),
+		pastFork:  map[int64]*handLedger{},
+		pastG:     map[int64]*handLedger{},
+		decisions: map[int64]*federation.Decision{2: second},
+	}
+	liars.a = w.takeOverA(t)
+	w.MakeByzantine("g")
+	w.stopRegions(t, "g")
+	liars.g = w.impersonate(t, w.Nodes("g")[0])
+
+	liars.publish(t, 2)
+	w.join(t, "h")
+	w.awaitHandover(t, "h")
+	return liars
+}
+
+// publish serves the liars' ledgers. The late regions b and d see them only up to a version.
+func (l *twoLiars) publish(t *testing.T, lateVersion int64) {
+	active := l.w.Fed.Document.Version
+	l.pastFork[active] = l.w.copyLedger(t, "a", l.fork.read)
+	l.pastG[active] = l.w.copyLedger(t, "g", l.ofG.read)
+
+	lateA, lateG := l.pastFork[lateVersion], l.pastG[lateVersion]
+	if lateVersion == active {
+		lateA = l.fork // a copy lacks the seal
+	}
+	l.a.show(map[string]*handLedger{"b": lateA, "d": lateA, "h": l.fork, "c": l.truth, "e": l.truth, "f": l.truth})
+	l.g.show(map[string]*handLedger{"b": lateG, "d": lateG, "h": l.ofG, "c": l.ofG, "e": l.ofG, "f": l.ofG})
+}
+
+// decide lets the liars and some honest regions, which are exactly a quorum, adopt the next document.
+func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...string) {
+	w := l.w
+	active := w.Fed.Document
+	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
+	sides := []*handLedger{l.truth, l.fork, l.ofG}
+	for _, side := range sides {
+		side.apply(fsm.EncodeAdopt(w.wallMillis(), w.approvalOf(next, side.region), next.Canonical()))
+		step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+		side.step(step, next.Canonical())
+		step.Step = fsm.StepSignPrepare
+		step.Endorsements = side.endorse(active.VoteText(vote))
+		side.step(step, nil)
+	}
+	l.publish(t, active.Version)
+	<-time.After(time.Minute)
+	w.approveIn(t, next, honest...)
+
+	vote.Commit = true
+	decision := &federation.Decision{Round: vote.Round}
+	for _, name := range active.RegionNames() {
+		switch {
+		case name == "a":
+			decision.Endorsements = append(decision.Endorsements, l.truth.endorse(active.VoteText(vote))...)
+		case name == "g":
+			decision.Endorsements = append(decision.Endorsements, l.ofG.endorse(active.VoteText(vote))...)
+		case slices.Contains(honest, name):
+			decision.Endorsements = append(decision.Endorsements, w.awaitCommit(t, name))
+		}
+	}
+
+	w.documentsMu.Lock()
+	w.documents[next.Version], w.Fed.Document = next, next
+	w.documentsMu.Unlock()
+	l.decisions[next.Version] = decision
+	for _, side := range sides {
+		side.adoptAndReport(next, decision)
+	}
+	l.publish(t, next.Version)
+	w.awaitHandover(t, "c", "e", "h")
+}
+
+func (w *World) approvalOf(next *federation.Document, region string) (proof []byte) {
+	w.byOperator(region, func(operator *fsmtest.Sender) {
+		operator.Follow(w.Fed.Document)
+		data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
+		proof = operator.Sign(action.FederationApprove, data, "").Canonical()
+	})
+	return proof
+}
+
+func (w *World) approveIn(t *testing.T, next *federation.Document, regions ...string) {
+	for _, name := range regions {
+		_, err := w.Leader(name).Running().Adopt(t.Context(), w.approvalOf(next, name), next.Canonical())
+		noError(t, err)
+	}
+}
+
+// returnWithAPending starts a region, and lets it take over all locks but those on a.
+func (w *World) returnWithAPending(t *testing.T, region string) {
+	w.startRegions(t, region)
+	w.awaitHandover(t, region)
+	w.logHandoverLater(t, region)
+}
+
+// logHandoverLater waits a minute, and logs whether some regions have taken over the locks on a.
+func (w *World) logHandoverLater(t *testing.T, regions ...string) {
+	t.Helper()
+	<-time.After(time.Minute)
+	for _, name := range regions {
+		noError(t, w.Nodes(name)[0].read(func(v *fsm.View) error {
+			doc, err := v.Document()
+			noError(t, err)
+			taken, err := v.LocksTakenOn("a")
+			t.Logf("%s has version %d; locks on a taken: %t", name, doc.Version, taken)
+			return err
+		}))
+	}
+}
