@@ -37,6 +37,10 @@ type LockReport struct {
 
 // CompleteFor reports whether the report includes the locks on an origin from all earlier handovers.
 func (r *LockReport) CompleteFor(origin string) bool {
+	// An honest origin reports its last seal, which extends all its certificates without any handover.
+	if origin == r.Region {
+		return true
+	}
 	return r.Complete && !slices.Contains(r.Pending, origin)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // withImportedMirrors calls run when a founder has pruned its ledger, and has then added the other regions. So every
@@ -24,6 +25,8 @@ func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *Wo
 
 // The newcomer cannot vouch, so a and b are short of 2f+1 until c returns.
 func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
+	check.E2E(t)
+
 	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
 		w.stopRegions(t, "c")
 		w.addRegions(t, "d")
@@ -37,6 +40,8 @@ func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
 
 // Regions b and c are always online, but cannot renew their verifications without a. So those expire.
 func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
+	check.E2E(t)
+
 	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
 		w.stopRegions(t, "a")
 		w.addRegions(t, "d")
@@ -52,6 +57,8 @@ func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
 
 // The three imported mirrors must renew their verifications among themselves after each change.
 func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
+	check.E2E(t)
+
 	others := []string{"b", "c", "d"}
 	withImportedMirrors(t, others, func(t *testing.T, w *World) {
 		w.stopRegions(t, "a")
@@ -67,6 +74,8 @@ func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
 
 // All regions are honest, and none is ever down.
 func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
+	check.E2E(t)
+
 	readmitA := func(t *testing.T, w *World) {
 		keeps := w.kept(t, "a")
 		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
@@ -99,6 +108,8 @@ func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
 
 // One voter of b misses two changes of keys. Afterward the others stop in turn, so the leader changes.
 func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
+	check.E2E(t)
+
 	threeVoters := func(c *Config) {
 		prunedVoters(4)(c)
 		c.Voters = 3

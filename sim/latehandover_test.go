@@ -19,11 +19,14 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Region b is down while e joins and d leaves. The liar a keeps itself pending in e. With the retired keys of d, it then
 // forges a report for b's handover to version 2. If that makes b's next report complete, b and e lose the locks on a.
 func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
+	check.E2E(t)
+
 	t.Run("without retired keys", func(t *testing.T) { forkAfterLateHandover(t, false) })
 	t.Run("with retired keys", func(t *testing.T) { forkAfterLateHandover(t, true) })
 }
@@ -88,6 +91,8 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 
 // Nobody signs a first entry. So removed bootstrap voters can tell a newcomer that all ledgers began with its document.
 func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
+	check.E2E(t)
+
 	bubble(t, unprunedRegions(3), func(t *testing.T, w *World) {
 		certified := w.certifyUnaudited(t)
 		var removed []*Node

@@ -12,10 +12,13 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // Evidence pauses a mirror until the region has new keys, and b learns of new keys only from its mirrors.
 func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
+	check.E2E(t)
+
 	for _, framed := range [][]string{{"c"}, {"c", "d"}} {
 		t.Run(strings.Join(framed, " and "), func(t *testing.T) {
 			lieToStaleB(t, func(t *testing.T, w *World) (messages [][]byte) {
@@ -43,7 +46,7 @@ func (w *World) inventCheckpoint(t *testing.T, region string, root byte) *checkp
 }
 
 // lieToStaleB keeps b down while c and d change their keys. When b returns, the liar a reaches it first, and sends
-// messages under the first document. Then a stops, and c must get a certificate with the vote of b.
+// messages under the first document. Then a stops. The others need b to remove it, and to certify c.
 func lieToStaleB(t *testing.T, forge func(*testing.T, *World) (messages [][]byte)) {
 	// With pruning, the auditor would object to the alarm that b cannot avoid.
 	oneVoter := func(c *Config) {
@@ -69,20 +72,17 @@ func lieToStaleB(t *testing.T, forge func(*testing.T, *World) (messages [][]byte
 
 		a.stop()
 		w.cutOff(false, "a", "b")
-		<-time.After(5 * time.Minute)
-		last := w.submit(t, "c", 1)
-		<-time.After(5 * time.Minute)
-
-		t.Logf("b has version %d, and reports %+v", b.Running().Document().Version, w.statusOf(t, "b", "c"))
-		if !w.Attested("c", last) {
-			t.Error("c gets no certificate, although b, c and d are honest and connected")
-		}
+		w.awaitHandover(t, "b")
+		w.agree(t, func(d *federation.Document) { d.RemoveRegion("a") })
+		w.wantCertificate(t, "c")
 	})
 }
 
 // On the forged chain, the liar is a quorum, and tries to make b commit. If such a signature counted on the true
 // chain, the liar would have two of the three commits that decide there.
 func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
+	check.E2E(t)
+
 	withForgedChainInB(t, func(t *testing.T, w *World, a *impostor, side *sideLedger) {
 		forged := side.m.InForce()
 		side.apply(fsm.EncodeTakeLocks(forged.Version, nil))

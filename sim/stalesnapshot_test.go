@@ -90,9 +90,11 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 					w.confirmStateAfterAlarm(t, "b", "a")
 				}
 
+				// Without the report of d, only two are complete. So c cannot vote for a or b until d is removed.
+				w.wantCertificate(t, "c")
+				w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
 				w.wantCertificate(t, "a")
 				w.wantCertificate(t, "b")
-				w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
 			})
 		})
 	}

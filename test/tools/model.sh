@@ -101,7 +101,6 @@ check one-version holds FIXED LEDGERS=7
 check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
 check join holds JOIN LEDGERS=5
 check join-leave holds JOIN_LEAVE
-check join-leave-rekey holds JOIN_LEAVE_REKEY
 check replace holds REPLACE LEDGERS=5
 check founder holds FOUNDER
 check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3

@@ -251,12 +251,12 @@ func (h *handover) enough(reports, complete int) bool {
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// survivesRetiredKeys reports whether the regions with a complete report include one that retired keys cannot have
+// survivesRetiredKeys reports whether this many complete reports include one that retired keys cannot have
 // deceived. If not, only the origin stays pending, so the region can still vote on documents.
 //
 // The keys that a document retires may leak once a quorum has adopted it. The other f honest regions can then finish
 // the previous handover with a forged report, and call their own complete.
-func (h *handover) survivesRetiredKeys(complete []string) bool {
+func (h *handover) survivesRetiredKeys(complete int) bool {
 	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
 	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
 	retiresKeys := h.doc.KeysSince() == h.doc.Version && !slices.ContainsFunc(h.doc.Regions, isNew)
@@ -264,14 +264,7 @@ func (h *handover) survivesRetiredKeys(complete []string) bool {
 		return true
 	}
 
-	// A region reads its own report locally, so its own former keys cannot deceive it. If it is Byzantine, they give
-	// the adversary nothing new.
-	for _, name := range complete {
-		if region, isListed := h.doc.Region(name); isListed && region.KeysSince() == h.doc.Version {
-			return true
-		}
-	}
-	return len(complete) > 2*federation.FaultsTolerated(len(h.doc.Regions))
+	return complete > 2*federation.FaultsTolerated(len(h.doc.Regions))
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
@@ -348,7 +341,7 @@ func (h *handover) largestLock(
 ) (largest fsm.TreeHead, ok bool) {
 	largest = lock
 	reports := 0
-	var complete []string
+	complete := 0
 	for i := range h.reports {
 		reported := h.reports[i].Locks[origin]
 		counts := reported.Size == 0 || reported == lock || onLedger(reported)
@@ -358,12 +351,12 @@ func (h *handover) largestLock(
 
 		reports++
 		if h.reports[i].CompleteFor(origin) {
-			complete = append(complete, h.reports[i].Region)
+			complete++
 		}
 		if reported.Size > largest.Size {
 			largest = reported
 		}
 	}
 
-	return largest, h.enough(reports, len(complete)) && h.survivesRetiredKeys(complete)
+	return largest, h.enough(reports, complete) && h.survivesRetiredKeys(complete)
 }

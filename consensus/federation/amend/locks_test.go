@@ -62,6 +62,7 @@ func TestLargestLock(t *testing.T) {
 		{"a liar reports a fork", 2, 9, []fsm.LockReport{forked, at(2), at(5), at(7)}, 7},
 		{"the quorum needs that liar", 2, 9, []fsm.LockReport{forked, at(2), at(7)}, staysPending},
 		{"a liar calls the origin pending", 7, 9, []fsm.LockReport{pending(at(0)), at(7), at(9)}, 9},
+		{"the origin has missed a handover", 7, 9, []fsm.LockReport{pending(at(8)), {Region: "b"}, at(9)}, 9},
 		{"only one report is complete", 7, 9, []fsm.LockReport{pending(at(8)), pending(at(7)), at(9)}, staysPending},
 	} {
 		got, ok := handoverWith(fed, c.reports...).largestLock("b", headOn(1, c.lock), mirrorOf(1, c.mirrored))
@@ -82,8 +83,7 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 		{"the same keys", fsmtest.Stricter, 2},
 		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 2},
 		{"a removed region", func(d *federation.Document) { d.RemoveRegion("e") }, 3},
-		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[4], key, key) }, 3},
-		{"new keys of the first reporter", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 2},
+		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 3},
 	} {
 		next := fed.Document.Next()
 		c.change(next)

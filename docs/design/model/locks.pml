@@ -41,15 +41,6 @@
 #define V3 (O|A|B|D)
 #define RETIRES(v) ((v) == 3)
 
-#elif defined(JOIN_LEAVE_REKEY) /* D, which never voted under version 1, gets new keys in version 4. */
-#define VERSIONS 4
-#define V1 (O|A|B|C)
-#define V2 (O|A|B|C|D)
-#define V3 (O|A|B|D)
-#define V4 (O|A|B|D)
-#define RETIRES(v) ((v) >= 3)
-#define REKEYED(v) ((v) == 4 -> D : 0)
-
 #elif defined(FOUNDER) /* The origin is a quorum by itself at first, and lies as soon as the federation tolerates it. */
 #define VERSIONS 4
 #define V1 (O)
@@ -91,9 +82,6 @@
 #endif
 #ifndef RETIRES
 #define RETIRES(v) false /* the version retires the keys of a region that did not count as Byzantine */
-#endif
-#ifndef REKEYED
-#define REKEYED(v) 0 /* the region that gets new keys in the version */
 #endif
 #ifndef READMIT
 #define READMIT NEVER
@@ -350,24 +338,20 @@ inline adopt() {
 #endif
 
 #if defined(NO_REPORTS) || defined(NO_COMPLETENESS)
-#define COMPLETE_NEEDED(v, to) 0
+#define COMPLETE_NEEDED(v) 0
 #elif defined(FEW_COMPLETE)
-#define COMPLETE_NEEDED(v, to) (FAULTS(SMALLER(v)) + 1)
+#define COMPLETE_NEEDED(v) (FAULTS(SMALLER(v)) + 1)
 #else /* up to f honest regions may have finished the previous handover with reports that retired keys have forged */
-#define STRICT(v, to) (RETIRES(v) && (COMPLETE(v, to) & REKEYED(v)) == 0)
-#define COMPLETE_NEEDED(v, to) ((STRICT(v, to) -> 2 : 1) * FAULTS(SMALLER(v)) + 1)
+#define COMPLETE_NEEDED(v) ((RETIRES(v) -> 2 : 1) * FAULTS(SMALLER(v)) + 1)
 #endif
 
 #define REPORTS(v, to) ((HONEST_REPORTS(v, to) | liars) & STAYING(v))
 #define COMPLETE(v, to) (REPORTS(v, to) & (finished[(v) - 1] | liars))
-#define ENOUGH(v, to) (count[REPORTS(v, to)] >= REPORTS_NEEDED(v) && count[COMPLETE(v, to)] >= COMPLETE_NEEDED(v, to))
+#define ENOUGH(v, to) (count[REPORTS(v, to)] >= REPORTS_NEEDED(v) && count[COMPLETE(v, to)] >= COMPLETE_NEEDED(v))
 
-/* Under an expired version, the adversary forges every report, unless its only further keys are this region's. */
-#define FORGEABLE (version[me] < oldest && !(NEXT == oldest && HAS(REKEYED(oldest), me)))
-
-/* If only one region stays, none is needed. */
+/* Under an expired version, the adversary forges every report. If only one region stays, none is needed. */
 #define CAN_HAND_OVER(to) (PENDING && SERVED(to) && CAN_EXTEND(to) && \
-	(FORGEABLE || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
+	(version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
 
 /* Prepare: the region votes for the document of the readmission, which freezes its lock. */
 
