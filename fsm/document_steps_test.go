@@ -1,0 +1,160 @@
+package fsm_test
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// endorsedStep returns a step toward a document, with the signatures of regions.
+func (r *rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *fsm.DocumentStep {
+	vote := federation.Vote{Version: doc.Version, Round: round, Commit: kind == fsm.StepAdopt, Digest: doc.Digest()}
+	return &fsm.DocumentStep{
+		Step: kind, Version: vote.Version, Round: round, Digest: vote.Digest, Endorsements: endorse(r.fed, vote, regions...),
+	}
+}
+
+// wantStep applies a step, and checks whether it becomes an entry.
+func (r *rig) wantStep(what string, step *fsm.DocumentStep, doc *federation.Document, want bool) {
+	r.t.Helper()
+	size := r.size()
+	r.apply(fsm.EncodeDocumentStep(r.now, step, doc.Canonical()))
+	if taken := r.size() > size; taken != want {
+		r.t.Fatalf("%s, %s: taken: %t, want %t", step.Step, what, taken, want)
+	}
+}
+
+func TestValidSignaturesDoNotExcuseAWrongStep(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	next := r.fed.Next(fsmtest.Stricter).Document
+	stray := r.fed.Next(func(d *federation.Document) { d.Previous[0]++ }).Document
+
+	for _, c := range []struct {
+		kind, what string
+		round      int64
+		doc        *federation.Document
+		signers    string
+		taken      bool
+	}{
+		{fsm.StepSignPrepare, "before any vote", 1, next, "a", false},
+		{fsm.StepPrepare, "not a successor", 1, stray, "", false},
+		{fsm.StepPrepare, "valid", 1, next, "", true},
+		{fsm.StepSignPrepare, "another round", 2, next, "a", false},
+		{fsm.StepSignPrepare, "another document", 1, stray, "a", false},
+		{fsm.StepSignPrepare, "two signatures", 1, next, "a b", false},
+		{fsm.StepSignPrepare, "valid", 1, next, "a", true},
+		{fsm.StepCommit, "valid", 1, next, "a b c", true},
+		{fsm.StepCommit, "another document in the same round", 1, stray, "a b c", false},
+		{fsm.StepAdopt, "not a successor", 1, stray, "a b c", false},
+		{fsm.StepAdopt, "valid", 1, next, "a b c", true},
+	} {
+		r.wantStep(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
+	}
+
+	if _, err := r.view().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("DecisionOf(3) under version 2: %v, want ErrNotFound", err)
+	}
+}
+
+func TestStepsNeedAFederationOfSeveralRegions(t *testing.T) {
+	alone := newRig(t, fsmtest.New(1, 1))
+	empty := &rig{t: t, fed: alone.fed, st: store.NewMemory(), now: start}
+	empty.open()
+	next := alone.fed.Next(fsmtest.Stricter).Document
+
+	for what, r := range map[string]*rig{"in the only region": alone, "before the genesis": empty} {
+		r.wantStep(what, r.endorsedStep(fsm.StepPrepare, 1, next), next, false)
+		r.wantStep(what, r.endorsedStep(fsm.StepAdopt, 1, next, "a"), next, false)
+	}
+	empty.attest(fsm.EncodeTakeLocks(0, nil), fsm.RefusedDocument)
+}
+
+func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	first := r.fed.Next(fsmtest.Stricter).Document
+	second := r.fed.Next(fsmtest.Open).Document
+	r.wantStep("valid", r.endorsedStep(fsm.StepCommit, 1, first, "a", "b", "c"), first, true)
+
+	leave := r.endorsedStep(fsm.StepPrepare, 2, second, "b", "c", "d")
+	leave.Round, leave.Seen = 4, 2
+	r.wantStep("after a later quorum", leave, second, true)
+
+	for rounds, valid := range map[string]bool{
+		`"round":3,"seen":2`: true,
+		`"round":2,"seen":2`: false, // the quorum is not of an earlier round
+		`"round":4,"seen":3`: false, // nobody signed in round 3
+	} {
+		mirror, entries := r.emptyMirror()
+		entries[2] = bytes.Replace(entries[2], []byte(`"round":4,"seen":2`), []byte(rounds), 1)
+		if err := mirror.ApplyEntries(entries); (err == nil) != valid {
+			t.Errorf("replay of a prepare with %s: %v, want valid: %t", rounds, err, valid)
+		}
+	}
+}
+
+func TestRegionReportsItsTrueLocksOnce(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	r.decided(r.fed.Next(fsmtest.Stricter))
+	doc := r.fed.Document
+	report := func(digest [32]byte) *fsm.DocumentStep {
+		signed := []federation.Endorsement{{Region: "a", Signature: fsmtest.Sign(r.fed.Cosign["a"], doc.ReportText(digest))}}
+		return &fsm.DocumentStep{Step: fsm.StepReport, Version: 2, Report: digest, Endorsements: signed}
+	}
+	due, err := r.view().DueReport(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	r.wantStep("other locks", report([32]byte{1}), doc, false)
+	r.wantStep("valid", report(due), doc, true)
+	r.wantStep("repeated", report(due), doc, false)
+}
+
+func TestMalformedReportDigestIsNamed(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	r.prepares(r.fed.Next(fsmtest.Stricter), 1, nil)
+	_, entries := r.emptyMirror()
+
+	malformed := bytes.Replace(entries[1], []byte(`"report":""`), []byte(`"report":"xyz"`), 1)
+	if _, err := fsm.ParseEntry(malformed); err == nil || !strings.Contains(err.Error(), "outcome.report must be") {
+		t.Errorf("ParseEntry(%s): %v, want an error about outcome.report", malformed, err)
+	}
+}
+
+func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	next := fed.Next(fsmtest.Stricter).Document
+	commits := endorse(fed, federation.Vote{Version: 2, Round: 1, Commit: true, Digest: next.Digest()}, "a", "b", "c")
+	decision := &federation.Decision{Version: 2, Round: 1, Digest: next.Digest(), Endorsements: commits}
+
+	for _, c := range []struct {
+		name  string
+		text  []byte
+		valid bool
+	}{
+		{"the decided document", next.Canonical(), true},
+		{"another successor", fed.Next(fsmtest.Open).Document.Canonical(), false},
+		{"another spelling", bytes.Replace(next.Canonical(), []byte("{"), []byte("{ "), 1), false},
+	} {
+		adoption := fsm.Adoption{Version: 2, Document: c.text, Decision: decision}
+		if _, err := adoption.CheckStep(fed.Document, false); (err == nil) != c.valid {
+			t.Errorf("CheckStep with %s: %v, want valid: %t", c.name, err, c.valid)
+		}
+	}
+}
+
+func TestRecoveryKeyApprovesADocumentAlone(t *testing.T) {
+	region := &federation.Region{OperatorsNeeded: 2, RecoveryKey: federation.Key{1}}
+	for key, want := range map[federation.Key]int{region.RecoveryKey: 1, {2}: 0} {
+		choice := fsm.Choice{Approvals: []fsm.DocumentApproval{{Operator: key}}}
+		if got := len(choice.Approved(region)); got != want {
+			t.Errorf("one approval by the key %x approves %d documents, want %d", key, got, want)
+		}
+	}
+}
