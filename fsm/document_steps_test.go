@@ -3,13 +3,17 @@ package fsm_test
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
 )
 
 // endorsedStep returns a step toward a document, with the signatures of regions.
@@ -114,6 +118,16 @@ func TestRegionReportsItsTrueLocksOnce(t *testing.T) {
 	r.wantStep("other locks", report([32]byte{1}), doc, false)
 	r.wantStep("valid", report(due), doc, true)
 	r.wantStep("repeated", report(due), doc, false)
+
+	robbed := newRig(t, fsmtest.New(4, 1))
+	robbed.decided(r.fed)
+	note := func(root byte) []byte { return fsm.CertifiedNote(r.fed.Certificate("a", 1, [32]byte{root}, r.now)) }
+	evidence, err := checkpoint.Contradiction(note(1), note(2)).Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+	robbed.attest(fsm.EncodeEvidence("a", evidence), "")
+	robbed.wantStep("with stolen keys", report(due), doc, false)
 }
 
 func TestMalformedReportDigestIsNamed(t *testing.T) {
@@ -155,6 +169,75 @@ func TestRecoveryKeyApprovesADocumentAlone(t *testing.T) {
 		choice := fsm.Choice{Approvals: []fsm.DocumentApproval{{Operator: key}}}
 		if got := len(choice.Approved(region)); got != want {
 			t.Errorf("one approval by the key %x approves %d documents, want %d", key, got, want)
+		}
+	}
+}
+
+func TestOutdatedApprovalNeedsOtherOperators(t *testing.T) {
+	second := fsmtest.Key("second operator")
+	r := newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
+		d.Regions[0].Operators = append(d.Regions[0].Operators, second.Public())
+		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
+	}))
+	sender := r.fed.Operator("a", r.now)
+	earlier := r.fed.Next(fsmtest.Open)
+
+	for _, c := range []struct {
+		name      string
+		ageMillis int64
+		next      *fsmtest.Federation
+		cosigners []pci.Signer
+		want      pci.Code
+	}{
+		{"the latest approval", 0, r.fed.Next(fsmtest.Stricter), nil, pci.Success},
+		{"an outdated one", 1000, earlier, nil, pci.RejectRoleViolation},
+		{"an outdated one with a cosigner", 1000, earlier, []pci.Signer{second}, pci.Success},
+	} {
+		data := c.next.Adopts()
+		if c.cosigners != nil {
+			cosigned := &federation.Cosigners{AtMillis: r.now}
+			if err := r.fed.Document.Cosign("a", action.FederationApprove, data, cosigned, c.cosigners...); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		sender.NowMillis = r.now - c.ageMillis
+		if got := r.offer(sender.Sign(action.FederationApprove, data, ""), c.next.Document.Canonical()); got.Code != c.want {
+			t.Errorf("%s: %v %s, want %v", c.name, got.Code, got.Message(), c.want)
+		}
+	}
+}
+
+func TestReplayOfADecisionNeedsTheNodesDocument(t *testing.T) {
+	r := newRig(t, fsmtest.New(4, 1))
+	genesis := r.fed
+	r.decided(genesis.Next(fsmtest.Stricter))
+	_, entries := r.emptyMirror()
+	decided := r.fed.Document
+
+	for _, c := range []struct {
+		name        string
+		own, served *federation.Document
+		want        error
+	}{
+		{"has the decided document", decided, decided, nil},
+		{"lacks it", genesis.Document, genesis.Document, fsm.ErrDocument},
+		{"trusts another version 2", genesis.Next(fsmtest.Open).Document, decided, fsm.ErrDocument},
+	} {
+		document := func(digest [32]byte) ([]byte, bool) {
+			if digest == c.served.Digest() {
+				return c.served.Canonical(), true
+			}
+			return genesis.Document.Canonical(), digest == genesis.Document.Digest()
+		}
+		mirror, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: c.own, Document: document})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = mirror.Close() })
+
+		if err := mirror.ApplyEntries(entries); !errors.Is(err, c.want) {
+			t.Errorf("replay by a node that %s: %v, want %v", c.name, err, c.want)
 		}
 	}
 }

@@ -294,3 +294,28 @@ func TestUnsealedCheckpointIsRefusedOnceTheMirrorHasPassedIt(t *testing.T) {
 	growByOne()
 	w.wantEvents(fmt.Sprintf("refusal by b of a at %d: unsealed", heard.Size), 1)
 }
+
+func TestRefusedVoteCausesNoCosignature(t *testing.T) {
+	w := newWorld(t, 4, 1)
+	voted := w.nextCheckpoint()
+	w.nodes["b-1"].consider(voted)
+
+	note, err := checkpoint.Sign(withOtherRoot(voted), w.fed.LogKeys["a"])
+	w.check(err)
+	w.nodes["b-1"].execute(fsm.EncodeVote("a", voted.Document, note, nil))
+	w.wantEvents("b-1: refused vote", 1)
+	w.wantEvents("cosignature by b", 1)
+}
+
+func TestUnverifiedMirrorThatDivergesRefusesTheNextCheckpoint(t *testing.T) {
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open), 1)
+	w.nextCheckpoint()
+	w.followAndVote("a", 1000)
+	voter := w.nodes["b-1"]
+	voter.mirrors["a"].m = testregion.Imported(t, "a", w.nodes["a-1"].m)
+
+	voter.step(attest.Diverged{Origin: "a"})
+	w.wantEvents("refusal by b", 0)
+	voter.hear(w.nextCheckpoint())
+	w.wantEvents("refusal by b", 1)
+}
