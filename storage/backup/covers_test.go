@@ -1,0 +1,143 @@
+package backup
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// archiveOf seals a region, and writes the files that [Dir.Covers] reads.
+func archiveOf(t *testing.T, r *testregion.Region) Dir {
+	t.Helper()
+	dir := Dir(t.TempDir())
+	seal := r.Seal()
+	noError(t, put(dir.path(checkpointName), r.Certify(seal)))
+	noError(t, put(dir.DocumentPath(r.Document()), r.Document().Canonical()))
+	noError(t, os.Mkdir(dir.Texts(), dirMode))
+
+	log := r.View().Ledger()
+	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
+		hashes, err := log.Tile(tile)
+		noError(t, err)
+		noError(t, put(dir.tilePath(tile), hashes))
+		if tile.L > 0 {
+			continue
+		}
+
+		tile.L = -1
+		entries, err := log.Tile(tile)
+		noError(t, err)
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		_, err = w.Write(entries)
+		noError(t, errors.Join(err, w.Close()))
+		noError(t, put(dir.tilePath(tile), packed.Bytes()))
+	}
+	return dir
+}
+
+// fillTile opens sessions until a region has one tile of entries.
+func fillTile(r *testregion.Region, agentID string) *testregion.Region {
+	agent := r.Fed.Agent(agentID, r.Now)
+	for r.Machine.Size() < ledger.TileWidth {
+		r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": fmt.Sprint("s", r.Machine.Size())}, ""))
+	}
+	return r
+}
+
+// Both ledgers have the same origin, size, document and keys. Only their roots differ.
+func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
+	archived := fillTile(testregion.NewForgetful(t, "a"), "alice")
+	fork := fillTile(testregion.NewForgetful(t, "a"), "bob")
+	dir := archiveOf(t, archived)
+
+	if reached, err := dir.Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
+		t.Errorf("the archive covers %d entries of its own ledger (%v), want %d", reached, err, ledger.TileWidth)
+	}
+
+	reached, err := dir.Covers(t.Context(), fork.Machine, nil, 0, ledger.TileWidth)
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "has another ledger") {
+		t.Errorf("the archive covers %d entries of a fork (%v), want 0 and that it has another ledger", reached, err)
+	}
+}
+
+func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
+	r := testregion.NewForgetful(t, "a")
+	first := r.Document()
+	r.Adopt(fsmtest.Stricter)
+	proposed := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ })
+	approval := r.Fed.Operator("a", r.Now).Sign(action.FederationApprove, proposed.Adopts(), "")
+	r.Apply(fsm.EncodeAdopt(r.Now, approval.Canonical(), proposed.Document.Canonical()))
+
+	// This agent's entries mention an action, but name no document.
+	dir := archiveOf(t, fillTile(r, action.FederationAdopt))
+
+	for name, c := range map[string]struct {
+		first, proposed []byte
+		want            int64
+	}{
+		"intact documents":         {first.Canonical(), proposed.Document.Canonical(), ledger.TileWidth},
+		"a damaged first document": {[]byte("{}"), proposed.Document.Canonical(), 0},
+		"a damaged proposal":       {first.Canonical(), []byte("{}"), 0},
+	} {
+		noError(t, put(dir.DocumentPath(first), c.first))
+		noError(t, put(dir.DocumentPath(proposed.Document), c.proposed))
+		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
+			t.Errorf("an archive with %s covers %d entries (%v), want %d", name, reached, err, c.want)
+		}
+	}
+}
+
+func TestACanceledComparisonCoversNothing(t *testing.T) {
+	r := fillTile(testregion.NewForgetful(t, "a"), "alice")
+	dir := archiveOf(t, r)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+
+	canceling := func(first, _, _ int64) ([]textstore.Record, int64, error) {
+		cancel()
+		return nil, first + 1, nil
+	}
+	if reached, err := dir.Covers(ctx, r.Machine, canceling, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled at the first attachment: got %d and %v, want 0 and context.Canceled", reached, err)
+	}
+	if reached, err := dir.Covers(ctx, r.Machine, nil, 0, ledger.TileWidth); reached != 0 || !errors.Is(err, context.Canceled) {
+		t.Errorf("canceled before the entries: got %d and %v, want 0 and context.Canceled", reached, err)
+	}
+}
+
+func TestLessThanATileNeedsNoArchive(t *testing.T) {
+	if reached, err := Dir(t.TempDir()).Covers(t.Context(), nil, nil, 0, ledger.TileWidth-1); reached != 0 || err != nil {
+		t.Errorf("Covers with an empty directory returns %d and %v, want 0 and no error", reached, err)
+	}
+}
+
+func TestAnEntryWithoutAProofSignsNoAttachment(t *testing.T) {
+	if signs(&fsm.Entry{Kind: fsm.EntryGenesis}, &detached.Text{Text: "planted"}) {
+		t.Error("the genesis entry signs a planted attachment, want it left out")
+	}
+}
