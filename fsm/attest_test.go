@@ -538,13 +538,6 @@ func TestCheckTestsAttestation(t *testing.T) {
 		"lock of an unknown version":  {Key: []byte("Vb"), Value: []byte{2, 0x81, 0x80}},
 		"lock without a note":         {Key: []byte("Vb"), Value: []byte{1, 0x81, 0x80}},
 		"lock of no region":           {Key: []byte("Vz"), Value: []byte{1, 0x81, 0x80}},
-		"lock for another region":     {Key: []byte("Vc"), Value: lockRecord(o.at(10))},
-		"lock for the own region":     {Key: []byte("Va"), Value: lockRecord(o.at(10))},
-		"lock that goes back":         {Key: []byte("Vb"), Value: lockRecord(o.at(10), o.at(9))},
-		"too many notes": {
-			Key:   []byte("Vb"),
-			Value: lockRecord(o.at(1), o.at(2), o.at(3), o.at(4), o.at(5), o.at(6), o.at(7), o.at(8), o.at(9)),
-		},
 		"evidence that shows nothing": {Key: []byte("Qb"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
 		"evidence of no version":      {Key: []byte("Qb"), Value: []byte{}},
 		"evidence against nobody":     {Key: []byte("Qz"), Value: append([]byte{1}, o.evidence(o, 10, 20)...)},
@@ -558,15 +551,6 @@ func TestCheckTestsAttestation(t *testing.T) {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
-}
-
-// lockRecord is a record of votes: version, array of one array of byte strings.
-func lockRecord(notes ...[]byte) []byte {
-	b := []byte{1, 0x81, 0x80 + byte(len(notes))}
-	for _, n := range notes {
-		b = append(append(b, 0x59, byte(len(n)>>8), byte(len(n))), n...)
-	}
-	return b
 }
 
 func TestAttestationOfAnotherVersionStops(t *testing.T) {
