@@ -1,0 +1,80 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// Version 2 admits e, and version 3 readmits the liar a. If the ledger of e begins with version 3, then e never adopts
+// that document. It must still be locked on the entries that a keeps.
+func TestARegionThatBeginsWithAReadmissionIsLockedOnTheKeptEntries(t *testing.T) {
+	check.E2E(t)
+
+	t.Run("e starts before the readmission", func(t *testing.T) { forkAfterReadmission(t, false) })
+	t.Run("e starts after the readmission", func(t *testing.T) { forkAfterReadmission(t, true) })
+}
+
+func forkAfterReadmission(t *testing.T, startsLate bool) {
+	bubble(t, unprunedRegions(1), func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		certified := w.certifyUnaudited(t)
+		keeps := federation.Kept{Entries: certified.Size, Root: certified.Root}
+
+		w.MakeByzantine("a").silent.Store(true)
+		second := w.admit(t, "e")
+		w.awaitHandover(t, "a", "b", "c", "d")
+		fork.adoptAndReport(w.Fed.Document, second)
+		w.cutOff(true, "e")
+		if !startsLate {
+			w.join(t, "e")
+		}
+
+		third := w.readmitAWithoutE(t, keeps)
+		fork.adoptAndReport(w.Fed.Document, third)
+		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+
+		a := w.takeOverA(t)
+		defer a.stop()
+		a.show(map[string]*handLedger{"e": fork})
+		w.cutOff(false, "e")
+		if startsLate {
+			w.join(t, "e")
+		}
+		w.awaitHandover(t, "b", "c", "d", "e")
+		a.show(map[string]*handLedger{"b": fork, "c": fork, "d": fork, "e": fork})
+		<-time.After(time.Minute)
+
+		_, lines := a.askToCosignFork(t, fork, certified, rewritten, "b", "c", "d", "e")
+		for name := range lines {
+			t.Errorf("%s cosigned a fork of the %d certified entries that a keeps", name, keeps.Entries)
+		}
+	})
+}
+
+// readmitAWithoutE lets regions a to d decide the readmission, and gives the test the new keys of a.
+func (w *World) readmitAWithoutE(t *testing.T, keeps federation.Kept) (decision *federation.Decision) {
+	next := w.Fed.Document.Next()
+	w.readmit(t, next, "a", keeps)
+	w.approveIn(t, next, "a", "b", "c", "d")
+
+	w.documentsMu.Lock()
+	w.documents[next.Version], w.Fed.Document = next, next
+	w.documentsMu.Unlock()
+	w.Fed.LogKeys["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + home.FileLogKey + "-3"))
+	w.Fed.Cosign["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + home.FileCosignKey + "-3"))
+
+	<-time.After(time.Minute)
+	noError(t, w.Leader("b").read(func(v *fsm.View) (err error) {
+		decision, err = v.DecisionOf(next.Version)
+		return err
+	}))
+	return decision
+}
