@@ -72,7 +72,7 @@ func TestAnImportedMirrorIsVerifiedAfterEachChangeOfKeys(t *testing.T) {
 		v.stop()
 
 		// The others can vouch only for a seal after the certificate.
-		o.grow(1).seal()
+		o.grow(1).apply(fsm.EncodeSeal())
 		v.vouchers = allVouch(own.Fed, o.m.Size())
 		v.start(time.Minute)
 		if list := v.wantVerified("with vouchers", 1, 2); list[1].Size != o.m.Size() {

@@ -270,14 +270,18 @@ func (h *handover) survivesRetiredKeys(complete int) bool {
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
 func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMove, pending []string, err error) {
 	for _, origin := range origins {
-		// A generation that begins with this document has no earlier certificates.
-		if !h.before.SameLedger(h.doc, origin) {
-			continue
-		}
-
 		lock, err := l.lockOn(origin)
 		if err != nil {
 			return nil, nil, err
+		}
+
+		// A generation that begins with this document has no earlier certificates. Adopting the document locks its
+		// kept entries, but a region whose ledger begins with the document has never adopted it.
+		if !h.before.SameLedger(h.doc, origin) {
+			if region, _ := h.doc.Region(origin); lock.Size == 0 && region.Keeps.Entries > 0 {
+				moves = append(moves, fsm.LockMove{Origin: origin, To: fsm.KeptHead(region.Keeps)})
+			}
+			continue
 		}
 
 		move, ok := l.selectLock(h, origin, lock)
