@@ -1,0 +1,75 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// Regions a and b admit c and d. Region a lies only after a, b and c have taken over all locks among four regions, which
+// tolerate one liar. Then d starts. Its handover must not rest on the report of a and the incomplete one of c.
+func TestALateFourthRegionDoesNotTrustOneCompleteReport(t *testing.T) {
+	check.E2E(t)
+
+	t.Run("c starts before d is admitted", func(t *testing.T) { forkForFourthRegion(t, false) })
+	t.Run("c starts after d is admitted", func(t *testing.T) { forkForFourthRegion(t, true) })
+}
+
+func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
+	twoRegions := func(c *Config) {
+		unprunedRegions(1)(c)
+		c.Regions = 2
+	}
+
+	bubble(t, twoRegions, func(t *testing.T, w *World) {
+		w.wantCertificate(t, "a")
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork.open(w.Fed.Agent("fork", w.wallMillis()))
+		certified := w.certifyUnaudited(t)
+
+		w.MakeByzantine("a").silent.Store(true) // so far, its checkpoints are only delayed
+		second := w.admit(t, "c")
+		w.awaitHandover(t, "a", "b")
+		fork.adoptAndReport(w.Fed.Document, second)
+		if !thirdStartsLate {
+			w.join(t, "c")
+			w.logHandoverLater(t, "c")
+		}
+
+		third := w.admit(t, "d")
+		if thirdStartsLate {
+			w.join(t, "c")
+		}
+		w.awaitAllLocks(t, "a", "b", "c")
+
+		fork.adoptAndReport(w.Fed.Document, third)
+		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+		a := w.takeOverA(t)
+		defer a.stop()
+		a.show(map[string]*handLedger{"d": fork})
+		w.join(t, "d")
+		w.logHandoverLater(t, "d")
+
+		if _, lines := a.askToCosignFork(t, fork, certified, rewritten, "d"); len(lines) > 0 {
+			t.Errorf("d cosigned a fork of the %d certified entries", certified.Size)
+		}
+	})
+}
+
+// awaitAllLocks waits until some regions have finished the handover, and no origin is pending in them.
+func (w *World) awaitAllLocks(t *testing.T, regions ...string) {
+	t.Helper()
+	w.awaitHandover(t, regions...)
+	for _, name := range regions {
+		w.within(t, time.Minute, name+" to take over all locks", func() bool {
+			var pending []string
+			noError(t, w.Nodes(name)[0].read(func(v *fsm.View) (err error) {
+				pending, err = v.PendingOrigins()
+				return err
+			}))
+			return len(pending) == 0
+		})
+	}
+}
