@@ -109,7 +109,7 @@ type twoLiars struct {
 	decisions        map[int64]*federation.Decision
 }
 
-// admitHAndLie puts version 2 in force, and shows the fork of a to the newcomer h.
+// admitHAndLie activates version 2, and shows the fork of a to the newcomer h.
 func (w *World) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
 	w.MakeByzantine("a").silent.Store(true)
 	second := w.admit(t, "h")

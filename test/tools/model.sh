@@ -48,6 +48,7 @@ search() (
 #             fork               two certificates of one generation conflict
 #             false-keeps        a readmission keeps entries that conflict with a certificate
 #             rewrite            a certificate of the new generation does not extend keeps
+#             lost-lock          a handover misses an earlier certificate
 #             false-state        an honest region verifies a false state under keys that have not expired
 #             false-certificate  such keys certify a false state
 #             reached            the search found the state that REACH names
@@ -99,14 +100,14 @@ model=locks.pml
 heading "The design: every reachable state"
 check one-version holds FIXED LEDGERS=7
 check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
-check join holds JOIN LEDGERS=5
-check join-leave holds JOIN_LEAVE
-check replace holds REPLACE LEDGERS=5
-check founder holds FOUNDER
-check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3
+check join holds JOIN LEDGERS=5 CHECK_HANDOVER
+check join-leave holds JOIN_LEAVE CHECK_HANDOVER
+check replace holds REPLACE LEDGERS=5 CHECK_HANDOVER
+check founder holds FOUNDER CHECK_HANDOVER
+check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3 CHECK_HANDOVER
 check readmit holds READMISSION LEDGERS=7
-check readmit-join holds READMIT_JOIN
-check join-leave-readmit holds JOIN_LEAVE_READMIT
+check readmit-join holds READMIT_JOIN CHECK_HANDOVER
+check join-leave-readmit holds JOIN_LEAVE_READMIT CHECK_HANDOVER
 check confirm-uncertified holds JOIN_LEAVE CONFIRM_UNCERTIFIED=A
 check confirm-readmitted holds READMISSION LEDGERS=5 CONFIRM_UNCERTIFIED=A+B+C
 
@@ -115,6 +116,7 @@ check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
 check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
 check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
 check few-complete fork JOIN_LEAVE FEW_COMPLETE
+check late-fourth lost-lock FOUNDER FEW_COMPLETE CHECK_HANDOVER
 check no-own-report fork FOUNDER NO_OWN_REPORT
 
 heading "One rule or assumption removed: each must fail"

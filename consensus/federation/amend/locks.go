@@ -251,20 +251,27 @@ func (h *handover) enough(reports, complete int) bool {
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// survivesRetiredKeys reports whether this many complete reports include one that retired keys cannot have
-// deceived. If not, only the origin stays pending, so the region can still vote on documents.
-//
-// The keys that a document retires may leak once a quorum has adopted it. The other f honest regions can then finish
-// the previous handover with a forged report, and call their own complete.
-func (h *handover) survivesRetiredKeys(complete int) bool {
-	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
-	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
-	retiresKeys := h.doc.KeysSince() == h.doc.Version && !slices.ContainsFunc(h.doc.Regions, isNew)
-	if !retiresKeys || len(h.reporters) == 0 {
+// hasSoundReport reports whether this many complete reports include an honest one that was not deceived, even if this
+// handover comes long after the change. If not, only the origin stays pending, so the region can still vote on
+// documents.
+func (h *handover) hasSoundReport(complete int) bool {
+	if len(h.reporters) == 0 {
 		return true
 	}
 
-	return complete > 2*federation.FaultsTolerated(len(h.doc.Regions))
+	// By then, as many regions may be Byzantine as the new document tolerates.
+	faults := federation.FaultsTolerated(len(h.doc.Regions))
+
+	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
+	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
+	retiresKeys := h.doc.KeysSince() == h.doc.Version && !slices.ContainsFunc(h.doc.Regions, isNew)
+	if !retiresKeys {
+		return complete > faults
+	}
+
+	// Retired keys may leak once a quorum has adopted the document. The other f honest regions can then finish the
+	// previous handover with a forged report, and call their own complete.
+	return complete > 2*faults
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
@@ -362,5 +369,5 @@ func (h *handover) largestLock(
 		}
 	}
 
-	return largest, h.enough(reports, complete) && h.survivesRetiredKeys(complete)
+	return largest, h.enough(reports, complete) && h.hasSoundReport(complete)
 }

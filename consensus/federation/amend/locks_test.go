@@ -99,6 +99,20 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 	}
 }
 
+func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
+	three := fsmtest.New(3, 1).Document
+	four := three.Next()
+	four.Regions = append(four.Regions, federation.Region{Name: "d", Generation: four.Version})
+
+	h := newHandover(three, four)
+	for _, both := range []bool{false, true} {
+		h.reports = []fsm.LockReport{{Complete: true}, {Complete: both}}
+		if _, ok := h.largestLock("b", fsm.TreeHead{}, nil); ok != both {
+			t.Errorf("both reports are complete: %t, but the handover has finished: %t", both, ok)
+		}
+	}
+}
+
 func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
 	for _, locked := range []bool{false, true} {
 		r := testregion.New(t, fsmtest.New(4, 1, fsmtest.Later(2)), "a")

@@ -342,7 +342,7 @@ inline adopt() {
 #elif defined(FEW_COMPLETE)
 #define COMPLETE_NEEDED(v) (FAULTS(SMALLER(v)) + 1)
 #else /* up to f honest regions may have finished the previous handover with reports that retired keys have forged */
-#define COMPLETE_NEEDED(v) ((RETIRES(v) -> 2 : 1) * FAULTS(SMALLER(v)) + 1)
+#define COMPLETE_NEEDED(v) ((RETIRES(v) -> 2 : 1) * FAULTS(N(v)) + 1)
 #endif
 
 #define REPORTS(v, to) ((HONEST_REPORTS(v, to) | liars) & STAYING(v))
@@ -352,6 +352,24 @@ inline adopt() {
 /* Under an expired version, the adversary forges every report. If only one region stays, none is needed. */
 #define CAN_HAND_OVER(to) (PENDING && SERVED(to) && CAN_EXTEND(to) && \
 	(version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
+
+/*
+ * The proof's main step: a handover under a version that has not expired ends with a lock that extends all earlier
+ * certificates. One region that breaks it cannot fork the ledger, so the other properties would not notice.
+ */
+inline checkHandover() {
+#ifdef CHECK_HANDOVER
+	for (l : 2 .. LEDGERS) {
+		safe = version[me] < oldest || !HAS(certified[GENERATION(version[me])], l) || EXTENDS(to, l);
+		safe = safe || count[STAYING(version[me])] == 1; /* two regions tolerate no fault; the next handover has the seal */
+		for (v : version[me] .. VERSIONS) {
+			safe = safe || CERTIFIED(v, l)
+		}
+		require(safe, "result: lost-lock\n")
+	}
+#endif
+	skip
+}
 
 /* Prepare: the region votes for the document of the readmission, which freezes its lock. */
 
@@ -445,6 +463,7 @@ end:
 	:: d_step { HONEST && CAN_HAND_OVER(to) ->
 		printf("v%d: %c takes over %d\n", version[me], NAME, to);
 		reach(REACH_AWAY, version[me] == 3 && !HAS(finished[2], me) && lock[me] == EMPTY && HAS(certified[0], to));
+		checkHandover();
 		extendLock(to);
 		ADD(finished[version[me]], me);
 		voteForLock()

@@ -117,7 +117,7 @@ func judge(ctx context.Context, tests *runner, m *mutant, later []string) (verdi
 			return killed, killer, err
 		}
 	}
-	return survived, "", nil
+	return survived, "no test fails within -budget", nil
 }
 
 // summarize prints the score of each guarantee, and returns an error if a mutant has survived.
