@@ -256,7 +256,7 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 		return deny("%q is not another region of this federation", clip(confirm.origin))
 	}
 	if confirm.state != (StateID{}) {
-		return saveVersioned(m.enc, m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny the proof
+		return saveVersioned(m.enc, m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
 	}
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
 		return deny("region %s was readmitted with %d entries: confirm a checkpoint with at least as many",

@@ -95,7 +95,7 @@ func TestReportHasTheLocksAndTheOwnSeal(t *testing.T) {
 	r, ours, _ := lockedAt20(t)
 	seal := r.seal("s")
 	r.decided(r.fed.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.m, fmt.Sprintf(`"a":"%s","b":"%s"`, fsm.HeadOf(seal.Checkpoint()), ours.head(20)))
+	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q,"b":%q`, fsm.HeadOf(seal.Checkpoint()), ours.head(20)))
 
 	if _, err := r.view().DueReport(1); err == nil {
 		t.Error("DueReport(1) succeeds under version 2, want an error")
@@ -122,7 +122,7 @@ func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
 	next.Cosign["a"] = cosign
 	r.attest(fsm.EncodeTakeLocks(2, nil), "")
 	r.decided(next.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.m, fmt.Sprintf(`"a":"%s"`, kept))
+	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q`, kept))
 }
 
 // emptyMirror returns a machine that can replay the region's ledger, and the entries of that ledger.

@@ -123,7 +123,8 @@ func ParseStateID(text string) (StateID, error) {
 
 	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
 		return StateID{}, fmt.Errorf(
-			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits", text)
+			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits",
+			text)
 	}
 	return id, nil
 }

@@ -151,7 +151,7 @@ func (v *View) Document() (*federation.Document, error) {
 	return federation.Parse(b)
 }
 
-// DocumentByVersion returns a version of the federation document that is or was active in this ledger, or [ErrNotFound].
+// DocumentByVersion returns a federation document that is or was active in this ledger, or [ErrNotFound].
 func (v *View) DocumentByVersion(version int64) (*federation.Document, error) {
 	if version == v.head.Document {
 		return v.Document()

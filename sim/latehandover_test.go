@@ -112,7 +112,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 		for _, voter := range removed {
 			w.stopRegions(t, voter.Region) // the newcomer does not reach the true voters at first
 			thief := w.impersonate(t, voter)
-			defer thief.stop()
+			defer thief.stop() //nolint:gocritic // all thieves serve until the test ends
 			beginAgain(thief, voter.Region)
 		}
 

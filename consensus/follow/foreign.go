@@ -33,7 +33,7 @@ const (
 	RefusedOutcome   = "outcome"   // re-execution has another result
 	RefusedGenesis   = "genesis"   // the region was bootstrapped with another document
 	RefusedForm      = "form"      // this program can't parse the entry
-	RefusedUnproven  = "unproven"  // the region has pruned, and hashes for the lock or vouchers for the state are missing
+	RefusedUnproven  = "unproven"  // hashes for this region's lock, or vouchers for an imported state, are missing
 	RefusedSeal      = "seal"      // re-execution gives another ledger or state
 	RefusedRewritten = "rewritten" // the region has another ledger now, and entries of this mirror were voted for
 	RefusedPanic     = "panic"     // this program has panicked, and the mirror has stopped; see panic.go

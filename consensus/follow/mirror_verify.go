@@ -73,7 +73,8 @@ func (v *verifier) poll(ctx context.Context) time.Duration {
 		return verifyInterval
 	}
 
-	v.mirror.set.cfg.Logger.Debug("the state of a mirror is not verified yet", "mirror_of", v.mirror.region, "error", err)
+	v.mirror.set.cfg.Logger.Debug("the state of a mirror is not verified yet",
+		"mirror_of", v.mirror.region, "error", err)
 	if unvouched, ok := errors.AsType[*certificate.UnvouchedError](err); ok && ctx.Err() == nil {
 		v.report(unvouched)
 	}

@@ -64,36 +64,36 @@ func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Docume
 // takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
 // as far as it can.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
-	l := d.Ledgers
-	own, err := query(l, l.Region, (*fsm.View).LockReport)
+	ledgers := d.Ledgers
+	own, err := query(ledgers, ledgers.Region, (*fsm.View).LockReport)
 	if err != nil {
 		return err
 	}
 
-	if l.beganTogether(doc, claimsToBegin) && own.Version < doc.Version {
+	if ledgers.beganTogether(doc, claimsToBegin) && own.Version < doc.Version {
 		return d.report(raft, doc)
 	}
-	if l.beganTogether(doc, provesToBegin) {
+	if ledgers.beganTogether(doc, provesToBegin) {
 		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
 		return err
 	}
 
-	before, err := l.previous(doc)
+	before, err := ledgers.previous(doc)
 	if err != nil {
 		return fmt.Errorf("read the previous document: %w", err)
 	}
 	h := newHandover(before, doc)
 
 	// 1. Report.
-	if own.Version < doc.Version && slices.Contains(h.reporters, l.Region) {
+	if own.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
 		return d.report(raft, doc)
 	}
 
 	// 2. Take over.
-	if err := l.readReports(h); err != nil {
+	if err := ledgers.readReports(h); err != nil {
 		return err
 	}
-	moves, stillPending, err := l.selectLocks(h, state.pending)
+	moves, stillPending, err := ledgers.selectLocks(h, state.pending)
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,8 @@
 // Command random switches off randomly drawn checks behind bizra's guarantees, and fails if no test notices.
 //
-// It generates the mutants from the source, and compiles all of them into one program with `go -overlay`; an environment
-// variable activates one (mutant schemata; Untch, Offutt and Harrold, 1993). A first run of each test records which
-// mutants can affect it, and only those are tried. It mutates conditions, but no statements or constants.
+// It generates the mutants from the source, and compiles all of them into one program with `go -overlay`. An
+// environment variable activates one (mutant schemata; Untch, Offutt and Harrold, 1993). A first run of each test
+// records which mutants can affect it, and only those are tried. It mutates conditions, but no statements or constants.
 //
 // Run it in the repository's root, with `make check-mutation`.
 package main
