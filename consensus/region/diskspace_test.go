@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -140,14 +141,10 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 // the leader.
 func TestAVoterWithRoomComesToLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		low := map[raft.ServerID]*atomic.Bool{}
+		var low sync.Map // has the ids of the voters without room
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
-			if low[id] == nil {
-				low[id] = &atomic.Bool{}
-			}
-
 			cfg.FreeSpace = func(string) (Space, error) {
-				if low[id].Load() {
+				if _, isLow := low.Load(id); isLow {
 					return Space{}, nil
 				}
 				return Space{1 << 40, 1 << 40}, nil
@@ -156,20 +153,20 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 			ask := cfg.AskPeer
 			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
 				peer, err := ask(ctx, of)
-				peer.DiskLow = low[of].Load()
+				_, peer.DiskLow = low.Load(of)
 				return peer, err
 			}
 		})
 		c.start()
 		first := c.leader(10 * time.Second)
 		alsoLow, roomy := c.others(first)[0], c.others(first)[1]
-		low[first.id].Store(true)
-		low[alsoLow.id].Store(true)
+		low.Store(first.id, true)
+		low.Store(alsoLow.id, true)
 		check.Eventually(t, 5*time.Second, "the voter with room to take proofs", func() bool {
 			return roomy.propose(time.Second, fmt.Sprint("at ", time.Now())) == nil
 		})
 
-		low[roomy.id].Store(true)
+		low.Store(roomy.id, true)
 		<-time.After(time.Minute)
 		if !roomy.current().IsLeader() || roomy.terms() != 1 {
 			t.Errorf("where no voter has room, %s has led %d times and leads: %v; want 1 and true",
