@@ -251,15 +251,16 @@ func (h *handover) enough(reports, complete int) bool {
 	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
-// hasSoundReport reports whether this many complete reports include an honest one that was not deceived, even if this
-// handover comes long after the change. If not, only the origin stays pending, so the region can still vote on
-// documents.
+// hasSoundReport reports whether the complete reports outnumber the regions that may lie, or that retired keys may have
+// deceived. If not, only the origin stays pending, so the region can still vote on documents.
+//
+// It does not cover every late handover; see "Known gap" in docs/design/safety.md.
 func (h *handover) hasSoundReport(complete int) bool {
 	if len(h.reporters) == 0 {
 		return true
 	}
 
-	// By then, as many regions may be Byzantine as the new document tolerates.
+	// In a late handover, as many regions may be Byzantine as the new document tolerates.
 	faults := federation.FaultsTolerated(len(h.doc.Regions))
 
 	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
