@@ -48,7 +48,7 @@ search() (
 #             fork               two certificates of one generation conflict
 #             false-keeps        a readmission keeps entries that conflict with a certificate
 #             rewrite            a certificate of the new generation does not extend keeps
-#             lost-lock          a handover misses an earlier certificate
+#             lost-lock          a timely handover misses an earlier certificate
 #             false-state        an honest region verifies a false state under keys that have not expired
 #             false-certificate  such keys certify a false state
 #             reached            the search found the state that REACH names
@@ -116,7 +116,6 @@ check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
 check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
 check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
 check few-complete fork JOIN_LEAVE FEW_COMPLETE
-check late-fourth lost-lock FOUNDER FEW_COMPLETE CHECK_HANDOVER
 check no-own-report fork FOUNDER NO_OWN_REPORT
 
 heading "One rule or assumption removed: each must fail"
@@ -126,6 +125,7 @@ check sign-before-commit fork FIXED SIGN_BEFORE_COMMIT
 check no-consistency-proof fork FIXED LEDGERS=6 NO_CONSISTENCY_PROOF
 check no-reports fork JOIN_LEAVE NO_REPORTS
 check few-reports fork JOIN_LEAVE FEW_REPORTS
+check few-reports-join lost-lock JOIN FEW_REPORTS CHECK_HANDOVER
 check early-reports fork JOIN_LEAVE EARLY_REPORTS
 check no-completeness fork JOIN_LEAVE NO_COMPLETENESS
 check uncompared-reports fork JOIN_LEAVE UNCOMPARED_REPORTS
@@ -139,6 +139,7 @@ heading "What the model must be able to do"
 check founder-certifies reached FOUNDER REACH=REACH_CERTIFIED
 check readmitted-certifies reached JOIN_LEAVE_READMIT REACH=REACH_CERTIFIED
 check away-catches-up reached JOIN_LEAVE REACH=REACH_AWAY
+check late-handover reached FOUNDER REACH=REACH_LATE
 check confirm-leaves-fork reached FIXED REACH=REACH_CONFIRMED
 check readmit-drops-tail reached READMISSION LEDGERS=5 REACH=REACH_DROPPED
 

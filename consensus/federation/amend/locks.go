@@ -237,11 +237,8 @@ func (h *handover) add(r fsm.LockReport) {
 }
 
 // enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
-// document with fewer regions, so the honest regions that stay can always reach them. In a handover to version v, that
-// covers every certificate:
-//
-//   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterward.
-//   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
+// document with fewer regions, so the honest regions that stay can always reach them. The quorum includes an honest
+// signer of every certificate of the previous version. The complete reports cover older certificates.
 func (h *handover) enough(reports, complete int) bool {
 	if len(h.reporters) == 0 {
 		return true
@@ -254,7 +251,8 @@ func (h *handover) enough(reports, complete int) bool {
 // hasSoundReport reports whether the complete reports outnumber the regions that may lie, or that retired keys may have
 // deceived. If not, only the origin stays pending, so the region can still vote on documents.
 //
-// It does not cover every late handover; see "Known gap" in docs/design/safety.md.
+// A handover that ends after those of a quorum can still be deceived. That quorum refuses the fork; see the lemma in
+// docs/design/safety.md.
 func (h *handover) hasSoundReport(complete int) bool {
 	if len(h.reporters) == 0 {
 		return true

@@ -151,6 +151,7 @@ hidden byte l, m, v, safe;
 /* The liars are part of every quorum that suits them. */
 #define IS_QUORUM(set, v) (count[((set) | liars) & members[v]] >= QUORUM(N(v)))
 #define CERTIFIED(v, l) IS_QUORUM(signers[AT(v, l)], v)
+#define FINISHED(v) IS_QUORUM(finished[v], v)
 
 /*
  * A quorum has prepared the readmission. Commits and later rounds need no step: the first such quorum consists of
@@ -168,7 +169,9 @@ hidden byte l, m, v, safe;
 #define REACH_AWAY 2      /* a region that missed a handover takes over a certified ledger in the next one */
 #define REACH_CONFIRMED 3 /* a confirmation moves a lock from a fork to the certified ledger */
 #define REACH_DROPPED 4   /* a new generation certifies something else in place of an entry after keeps */
+#define REACH_LATE 5      /* a late handover under the last version contradicts a certificate of an earlier one */
 #ifdef REACH
+byte certifiedEarlier; /* the ledgers that got a certificate before the last version */
 #define reach(goal, condition) require(REACH != goal || !(condition), "result: reached\n")
 #else
 #define reach(goal, condition) skip
@@ -244,6 +247,9 @@ inline sign(ledger) {
 	:: CERTIFIED(version[me], ledger) ->
 		printf("v%d: %d is certified\n", version[me], ledger);
 		ADD(certified[GENERATION(version[me])], ledger);
+#if REACH == REACH_LATE
+		certifiedEarlier = certifiedEarlier | ((version[me] < VERSIONS) << ledger);
+#endif
 		reach(REACH_CERTIFIED, version[me] == VERSIONS && oldest == VERSIONS && SIZE(ledger) == SIZE(LEDGERS));
 		reach(REACH_DROPPED, HAS(certified[0], 4) && HAS(certified[1], 5));
 		check()
@@ -354,8 +360,8 @@ inline adopt() {
 	(version[me] < oldest || count[STAYING(version[me])] == 1 || ENOUGH(version[me], to)))
 
 /*
- * The proof's main step: a handover under a version that has not expired ends with a lock that extends all earlier
- * certificates. One region that breaks it cannot fork the ledger, so the other properties would not notice.
+ * The proof's lemma: a timely handover ends with a lock that extends all certificates. One region that breaks it cannot
+ * fork the ledger, so the other properties would not notice.
  */
 inline checkHandover() {
 #ifdef CHECK_HANDOVER
@@ -363,7 +369,7 @@ inline checkHandover() {
 		safe = version[me] < oldest || !HAS(certified[GENERATION(version[me])], l) || EXTENDS(to, l);
 		safe = safe || count[STAYING(version[me])] == 1; /* two regions tolerate no fault; the next handover has the seal */
 		for (v : version[me] .. VERSIONS) {
-			safe = safe || CERTIFIED(v, l)
+			safe = safe || FINISHED(v) /* the handover is late */
 		}
 		require(safe, "result: lost-lock\n")
 	}
@@ -463,6 +469,7 @@ end:
 	:: d_step { HONEST && CAN_HAND_OVER(to) ->
 		printf("v%d: %c takes over %d\n", version[me], NAME, to);
 		reach(REACH_AWAY, version[me] == 3 && !HAS(finished[2], me) && lock[me] == EMPTY && HAS(certified[0], to));
+		reach(REACH_LATE, version[me] == VERSIONS && HAS(certifiedEarlier, 2) && to == 3);
 		checkHandover();
 		extendLock(to);
 		ADD(finished[version[me]], me);
@@ -512,7 +519,6 @@ end:
 
 #define REACHED(v, r) (version[r] >= (v) -> 1 << (r) : 0)
 #define ADOPTED(v) IS_QUORUM(REACHED(v, 0) | REACHED(v, 1) | REACHED(v, 2) | REACHED(v, 3) | REACHED(v, 4), v)
-#define FINISHED(v) IS_QUORUM(finished[v], v)
 
 /* One process for each version but the first. */
 proctype Version(byte this) {

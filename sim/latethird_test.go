@@ -1,0 +1,127 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// Region c is away while d joins. Region a lies only after a, b and d have taken over all locks among four regions. It
+// then ends c's handover among three regions, so c's next report is complete. That late handover deceives c, but the
+// fork must not get a certificate.
+func TestALateHandoverCertifiesNoFork(t *testing.T) {
+	check.E2E(t)
+
+	t.Run("c skips the expired handover", func(t *testing.T) { forkAfterPlainChange(t, false) })
+	t.Run("c finishes the expired handover", func(t *testing.T) { forkAfterPlainChange(t, true) })
+	t.Run("a founder admits one region after another", forkAfterFounding)
+}
+
+func fewRegions(regions int) func(*Config) {
+	return func(c *Config) {
+		unprunedRegions(1)(c)
+		c.Regions = regions
+	}
+}
+
+func forkAfterPlainChange(t *testing.T, showsExpired bool) {
+	bubble(t, fewRegions(2), func(t *testing.T, w *World) {
+		fork, certified := w.forkAndCertify(t)
+		w.admit(t, "c")
+		w.handOverWithFork(t, fork)
+		w.agree(t, func(*federation.Document) {})
+		w.handOverWithFork(t, fork)
+
+		w.forkForThirdRegion(t, fork, certified, showsExpired, "c")
+	})
+}
+
+func forkAfterFounding(t *testing.T) {
+	bubble(t, fewRegions(1), func(t *testing.T, w *World) {
+		fork, certified := w.forkAndCertify(t)
+		var operator fsmtest.Sender
+		w.byOperator("a", func(s *fsmtest.Sender) { operator = *s })
+		w.addRegions(t, "b")
+		second := w.Fed.Document
+		data := map[string]any{"region": "a", "version": second.Version, "digest": fmt.Sprintf("%x", second.Digest())}
+		proof := operator.Sign(action.FederationAdopt, data, "").Canonical()
+		fork.apply(fsm.EncodeAdopt(operator.NowMillis, proof, second.Canonical()))
+		w.admit(t, "c")
+		w.handOverWithFork(t, fork)
+
+		w.forkForThirdRegion(t, fork, certified, true, "a")
+	})
+}
+
+// forkAndCertify returns a fork of a, and a certified checkpoint that contradicts it. Later checkpoints are delayed.
+func (w *World) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoint) {
+	w.wantCertificate(t, "a")
+	fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+	fork.open(w.Fed.Agent("fork", w.wallMillis()))
+	certified := w.certifyUnaudited(t)
+	w.MakeByzantine("a").silent.Store(true)
+	return fork, certified
+}
+
+// handOverWithFork waits for the handover in a and b, and puts the same document in force in the fork.
+func (w *World) handOverWithFork(t *testing.T, fork *handLedger) {
+	w.awaitHandover(t, "a", "b")
+	noError(t, w.Leader("a").read(func(v *fsm.View) error {
+		decision, err := v.DecisionOf(w.Fed.Document.Version)
+		noError(t, err)
+		fork.adoptAndReport(w.Fed.Document, decision)
+		return nil
+	}))
+}
+
+// forkForThirdRegion runs c briefly while one region is isolated, admits d, and shows the fork to c when it returns.
+func (w *World) forkForThirdRegion(
+	t *testing.T, fork *handLedger, certified *checkpoint.Checkpoint, showsExpired bool, isolated string,
+) {
+	expired := w.copyLedger(t, "a", fork.read)
+	w.cutOff(true, "c")
+	w.join(t, "c")
+	w.MakeByzantine("c").silent.Store(true) // only loses its checkpoints, so that nobody has a lock on c
+	w.cutOff(false, "c")
+	w.cutOff(true, isolated)
+	w.logHandoverLater(t, "c")
+	w.stopRegions(t, "c")
+	w.Nodes("c")[0].byzantine.Store(nil)
+	w.cutOff(false, isolated)
+
+	w.admit(t, "d")
+	w.join(t, "d")
+	w.handOverWithFork(t, fork)
+	w.awaitAllLocks(t, "a", "b", "d")
+	rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
+
+	a := w.takeOverA(t)
+	defer a.stop()
+	w.cutOff(true, "b", "d")
+	w.startRegions(t, "c")
+	if showsExpired {
+		a.show(map[string]*handLedger{"c": expired})
+		w.logHandoverLater(t, "c")
+	}
+	a.show(map[string]*handLedger{"b": fork, "c": fork, "d": fork})
+	w.logHandoverLater(t, "c")
+
+	// Without c's cosignature, the rest of the test would not show that the others stop the attack.
+	_, lines := a.askToCosignFork(t, fork, certified, rewritten, "c")
+	if deceived := len(lines) > 0; deceived != showsExpired {
+		t.Errorf("c cosigned the fork: %t, want %t", deceived, showsExpired)
+	}
+
+	w.cutOff(false, "b", "d")
+	<-time.After(time.Minute)
+	if _, lines := a.askToCosignFork(t, fork, certified, rewritten, "b", "d"); len(lines) > 0 {
+		t.Errorf("%d regions that had taken over the locks cosigned the fork", len(lines))
+	}
+}
