@@ -103,6 +103,7 @@ check byzantine-voters holds FIXED LEDGERS=7 LIARS=A+B
 check join holds JOIN LEDGERS=5 CHECK_HANDOVER
 check join-leave holds JOIN_LEAVE CHECK_HANDOVER
 check replace holds REPLACE LEDGERS=5 CHECK_HANDOVER
+check replace-twice holds REPLACE_TWICE CHECK_HANDOVER
 check founder holds FOUNDER CHECK_HANDOVER
 check voter-then-origin holds JOIN_LEAVE LIARS=C ORIGIN_TURNS=3 CHECK_HANDOVER
 check readmit holds READMISSION LEDGERS=7
@@ -116,6 +117,7 @@ check any-certificate fork FOUNDER LEDGERS=6 ANY_CERTIFICATE
 check remembered-votes rewrite READMISSION LEDGERS=5 REMEMBERED_VOTES
 check uncompared-keeps false-keeps READMISSION UNCOMPARED_KEEPS
 check few-complete fork JOIN_LEAVE FEW_COMPLETE
+check replaced-keys fork REPLACE_TWICE FEW_COMPLETE
 check no-own-report fork FOUNDER NO_OWN_REPORT
 
 heading "One rule or assumption removed: each must fail"

@@ -261,9 +261,10 @@ func (h *handover) hasSoundReport(complete int) bool {
 	// In a late handover, as many regions may be Byzantine as the new document tolerates.
 	faults := federation.FaultsTolerated(len(h.doc.Regions))
 
-	// A region that joins retires no keys, and one that is replaced already counts as Byzantine.
-	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
-	retiresKeys := h.doc.KeysSince() == h.doc.Version && !slices.ContainsFunc(h.doc.Regions, isNew)
+	// A replacement retires keys too. Its region counts as Byzantine in the previous version only, but the keys of
+	// successive replacements add up in earlier ones.
+	joins := len(h.doc.Regions) > len(h.before.Regions)
+	retiresKeys := h.doc.KeysSince() == h.doc.Version && !joins
 	if !retiresKeys {
 		return complete > faults
 	}

@@ -81,7 +81,7 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 		needed int
 	}{
 		{"the same keys", fsmtest.Stricter, 2},
-		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 2},
+		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 3},
 		{"a removed region", func(d *federation.Document) { d.RemoveRegion("e") }, 3},
 		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 3},
 	} {

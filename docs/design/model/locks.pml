@@ -14,7 +14,8 @@
 #define B 4
 #define C 8
 #define D 16
-#define REGIONS 5
+#define E 32
+#define REGIONS 6
 #define ORIGIN 0 /* the index of O */
 
 /* V1 to V4 are the members of each version. Version READMIT begins a new generation of the origin. */
@@ -33,6 +34,14 @@
 #define V2 (O|A|B|D)
 #define LIARS C
 #define ORIGIN_TURNS 2
+#define RETIRES(v) ((v) == 2)
+
+#elif defined(REPLACE_TWICE) /* B and C are honest until their keys are retired. */
+#define VERSIONS 3
+#define V1 (O|A|B|C)
+#define V2 (O|A|B|D)
+#define V3 (O|A|D|E)
+#define RETIRES(v) ((v) >= 2)
 
 #elif defined(JOIN_LEAVE) /* The quorums {O, B, C} of version 1 and {O, A, D} of version 3 share only the origin. */
 #define VERSIONS 3
@@ -81,7 +90,7 @@
 #define ORIGIN_TURNS NEVER /* an honest origin becomes Byzantine once a quorum has finished this handover */
 #endif
 #ifndef RETIRES
-#define RETIRES(v) false /* the version retires the keys of a region that did not count as Byzantine */
+#define RETIRES(v) false /* the version retires the keys of a region other than the origin */
 #endif
 #ifndef READMIT
 #define READMIT NEVER
@@ -132,7 +141,7 @@ byte certified[2]; /* by generation: the ledgers that got a certificate under a 
 
 /* Constant tables and scratch variables, which are not part of a state. */
 hidden byte members[VERSIONS + 1]; /* by version */
-hidden byte count[32];             /* by set of regions: its size */
+hidden byte count[64];             /* by set of regions: its size */
 hidden byte l, m, v, safe;
 
 /* ---- Quorums ---- */
@@ -424,7 +433,7 @@ inline confirm() {
 
 #define STILL_AT(v, r) (version[r] <= (v) -> 1 << (r) : 0)
 #define COMPLETABLE(v, l) IS_QUORUM(signers[AT(v, l)] | \
-	STILL_AT(v, 0) | STILL_AT(v, 1) | STILL_AT(v, 2) | STILL_AT(v, 3) | STILL_AT(v, 4), v)
+	STILL_AT(v, 0) | STILL_AT(v, 1) | STILL_AT(v, 2) | STILL_AT(v, 3) | STILL_AT(v, 4) | STILL_AT(v, 5), v)
 
 #ifdef IGNORE_EARLIER_VERSIONS
 #define OPEN(v, l) (HAS(signers[AT(v, l)], me) && COMPLETABLE(v, l))
@@ -518,7 +527,8 @@ end:
 }
 
 #define REACHED(v, r) (version[r] >= (v) -> 1 << (r) : 0)
-#define ADOPTED(v) IS_QUORUM(REACHED(v, 0) | REACHED(v, 1) | REACHED(v, 2) | REACHED(v, 3) | REACHED(v, 4), v)
+#define ADOPTED(v) IS_QUORUM( \
+	REACHED(v, 0) | REACHED(v, 1) | REACHED(v, 2) | REACHED(v, 3) | REACHED(v, 4) | REACHED(v, 5), v)
 
 /* One process for each version but the first. */
 proctype Version(byte this) {
@@ -561,7 +571,7 @@ init {
 #if VERSIONS >= 4
 		members[4] = V4;
 #endif
-		for (i : 1 .. 31) {
+		for (i : 1 .. 63) {
 			count[i] = count[i / 2] + i % 2
 		}
 
