@@ -100,6 +100,28 @@ func TestMalformedSnapshotsAreRefusedBeforeTheyAreHashed(t *testing.T) {
 	}
 }
 
+func TestAKeptEntryWithAFalseIndexIsRefused(t *testing.T) {
+	o := newOrigin(t)
+	o.adopt()
+	o.certify()
+	must(t, o.rawImport().begin(o, newStore()))
+
+	misfiled := o.rawImport()
+	key := misfiled.record("Skept/").key
+	key[len(key)-1]++
+
+	shortened := o.rawImport()
+	shortened.point.Size-- // the adoption is the last entry
+
+	for name, forged := range map[string]*rawImport{"under another index": misfiled, "after the end": shortened} {
+		const want = "it has entry"
+		err := forged.begin(o, newStore())
+		if !errors.Is(err, fsm.ErrSnapshot) || !strings.Contains(err.Error(), want) {
+			t.Errorf("import with a kept entry %s: got %v, want ErrSnapshot with %q", name, err, want)
+		}
+	}
+}
+
 func TestSmallRecordsAreCommittedInBoundedBatches(t *testing.T) {
 	o := newOrigin(t)
 	o.certify()
