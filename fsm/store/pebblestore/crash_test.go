@@ -344,6 +344,32 @@ func TestCheckpointSurvivesCrash(t *testing.T) {
 	}
 }
 
+// TestCheckpointIsDurableBeforeItsFormatFile simulates a power failure that keeps the rename of the format file, but
+// nothing else that was not synced. Random crashes rarely hit this case.
+func TestCheckpointIsDurableBeforeItsFormatFile(t *testing.T) {
+	const format = "/home/checkpoint/BIZRA-STORE"
+	fs := newCrashableMem()
+	var crashed vfs.FS
+	st, err := open(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpRename && op.Path == format+".tmp" {
+			crashed = fs.CrashClone(vfs.CrashCloneCfg{})
+		}
+		return nil
+	})), "/home/state")
+	noErrors(t, err)
+
+	w := &workload{store: st}
+	noErrors(t, w.commit(), st.Checkpoint("/home/checkpoint"), st.Close())
+	if crashed == nil {
+		t.Fatal("the checkpoint did not rename its format file: update this test")
+	}
+
+	noErrors(t, vfs.CopyAcrossFS(fs, format, crashed, format))
+	if last, err := afterCrash(crashed, "/home/checkpoint"); err != nil || last != 1 {
+		t.Errorf("after a crash the checkpoint holds %d batches, %v, want 1", last, err)
+	}
+}
+
 // TestInterruptedCheckpoint checks that an interrupted checkpoint never opens as an incomplete store.
 func TestInterruptedCheckpoint(t *testing.T) {
 	const batches = 40
