@@ -75,6 +75,7 @@ func TestValidSignaturesInAnotherFormAreNoCertificate(t *testing.T) {
 		"unchanged":                 valid,
 		"without the body":          signatures,
 		"without a dash":            strings.Replace(valid, "— ", "", 1),
+		"with a carriage return":    strings.TrimSuffix(valid, "\n") + "\r\n",
 		"with an unterminated line": valid + strings.TrimSuffix(string(testregion.Cosign(t, fed, c)["d"]), "\n"),
 	} {
 		if _, err := c.CheckQuorum([]byte(text), fed.Document); (err == nil) != (text == valid) {
