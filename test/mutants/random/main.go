@@ -74,6 +74,9 @@ func run(ctx context.Context, out io.Writer, scope []guarantee, later []string, 
 	verdicts := map[*mutant]string{}
 	for i, m := range drawn {
 		verdict, reason, err := judge(ctx, tests, m, later)
+		if ctx.Err() != nil {
+			return fmt.Errorf("interrupted at mutant %d (%s): run the same command to continue", i+1, m.name)
+		}
 		if err != nil {
 			return err
 		}
