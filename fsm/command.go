@@ -168,3 +168,34 @@ func (e encoding) decodeCommand(data []byte) (command, error) {
 	}
 	return c, nil
 }
+
+// ReceiptsOf looks up the receipts of the proofs in an applied command. The receipt of a proof without an entry is
+// empty. A proof counts as repeated if its entry has another timestamp than the command.
+func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
+	cmd, err := v.enc.decodeCommand(data)
+	if err != nil {
+		return nil, err
+	}
+
+	digests := make([][32]byte, len(cmd.Proofs))
+	for i, canonical := range cmd.Proofs {
+		// An invalid proof keeps the zero digest, which no entry has.
+		if env, err := pci.DecodeShared(canonical); err == nil {
+			digests[i] = env.Digest()
+		}
+	}
+
+	found, err := v.EntriesOf(digests)
+	if err != nil {
+		return nil, err
+	}
+
+	receipts := make([]Receipt, len(found))
+	for i, entry := range found {
+		if entry != nil {
+			receipts[i] = v.ReceiptOf(entry)
+			receipts[i].Repeated = entry.ClockMillis() != cmd.StampMillis
+		}
+	}
+	return receipts, nil
+}

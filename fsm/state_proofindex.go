@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"errors"
 	"hash/maphash" //nolint:depguard // it decides only how fast a search is
 	"iter"
 	"math/bits"
@@ -251,6 +252,31 @@ func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) 
 	}
 
 	return es.findIndexed(indexed, key, confirm)
+}
+
+// findAll is find for many digests, with a single scan of the rows that are not indexed. The result has nil for a proof
+// that is not in the ledger.
+func (es entries) findAll(digests [][32]byte) ([]*Entry, error) {
+	indexed := min(es.proofIndex.size.Load(), inFullGroups(es.size))
+	unindexed := make([]uint64, 0, groupEntries)
+	err := scanRows(es.committed, indexed, es.size, func(_ int64, r *row) { unindexed = append(unindexed, r.digest) })
+	if err != nil {
+		return nil, err
+	}
+
+	found := make([]*Entry, len(digests))
+	for i, digest := range digests {
+		key := proofKey{byDigest, fingerprint(digest[:])}
+		if slices.Contains(unindexed, key.fingerprint) {
+			found[i], err = es.find(key, hasDigest(digest))
+		} else {
+			found[i], err = es.findIndexed(indexed, key, hasDigest(digest))
+		}
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			return nil, err
+		}
+	}
+	return found, nil
 }
 
 // findIndexed is find for the first size entries, which must be indexed.

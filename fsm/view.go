@@ -211,6 +211,15 @@ func (v *View) EntryOf(digest [32]byte) (*Entry, error) {
 	return e, nil
 }
 
+// EntriesOf is [View.EntryOf] for many digests. The result has nil for a proof that is not in the ledger.
+func (v *View) EntriesOf(digests [][32]byte) ([]*Entry, error) {
+	es, err := v.entries()
+	if err != nil {
+		return nil, err
+	}
+	return es.findAll(digests)
+}
+
 // EntryByEnvelopeID returns the newest entry whose envelope has an id, or [ErrNotFound].
 func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 	es, err := v.entries()

@@ -297,7 +297,7 @@ func proposeCommand(ctx context.Context, r *Region, command func(stamp int64) []
 		err    error
 	}
 	done := make(chan outcome, 1)
-	r.Propose(command(stamp), nil, func(result *fsm.Result, err error) { done <- outcome{result, err} })
+	r.Propose(command(stamp), nil, nil, func(result *fsm.Result, err error) { done <- outcome{result, err} })
 	select {
 	case o := <-done:
 		if o.err != nil {

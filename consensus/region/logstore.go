@@ -154,6 +154,9 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	}
 
 	switch {
+	case err == nil && log.Type == boundaryType && l.leading():
+		// The entry's attachments are unknown (see [textLog.GetLog]), so the leader must send a snapshot.
+		return raft.ErrLogNotFound
 	case err == nil:
 		return nil
 	case !errors.Is(err, raft.ErrLogNotFound):

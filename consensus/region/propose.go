@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 )
@@ -32,9 +33,18 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // log. After ErrUnknownOutcome, it may be.
 //
 // decoded may have the command's decoded proofs, so that this node's state machine does not decode them again.
-func (r *Region) Propose(command []byte, decoded []*pci.Envelope, done func(*fsm.Result, error)) {
+// texts is nil, or has the attachments of each of them. They commit in the same Raft entry.
+func (r *Region) Propose(
+	command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error),
+) {
+	attachments, err := r.encodeAttachments(decoded, texts)
+	if err != nil {
+		done(nil, NotCommitted(err))
+		return
+	}
+
 	r.replica.decoded.Store(&command[0], &proposal{decoded: decoded})
-	wait := r.submit(raft.Log{Data: command})
+	wait := r.submit(raft.Log{Data: command, Extensions: attachments})
 	go func() { // counts as inFlight
 		result, err := wait()
 		done(result, err)

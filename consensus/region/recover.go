@@ -195,19 +195,31 @@ func (r *Recovery) Replay(state StateMachine) error {
 			errBehindSnapshot, applied, r.stored.first)
 	}
 
-	return r.entries(applied+1, func(entry *raft.Log) error {
+	err := r.entries(applied+1, func(entry *raft.Log) error {
 		if entry.Type != raft.LogCommand {
 			return nil
 		}
 		_, err := state.Apply([]fsm.Command{{Index: entry.Index, Term: entry.Term, Data: entry.Data}})
 		return err
 	})
+	if err != nil {
+		return err
+	}
+
+	// The new snapshot will release all staged attachments.
+	log, err := textstore.OpenLog(r.log, r.textsDir(), r.snapshots.index())
+	if err != nil {
+		return err
+	}
+	return errors.Join(log.RestoreTo(r.Dir, state, r.stored.last), log.Close())
 }
+
+func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
 
 // TakeTexts copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
 // the ledger. It takes only texts of the first kept entries, because later indexes will belong to other entries.
 func (r *Recovery) TakeTexts(backup string, kept int64, erasures []fsm.Erasure) error {
-	texts, err := textstore.Open(filepath.Join(filepath.Dir(r.snapshots.dir), textsName))
+	texts, err := textstore.Open(r.textsDir())
 	if err != nil {
 		return err
 	}
@@ -267,7 +279,7 @@ func (r *Recovery) Install(applied uint64) error {
 func (r *Recovery) Close() error {
 	var err error
 	if r.Dir != "" {
-		err = os.RemoveAll(r.Dir)
+		err = r.snapshots.removeCopy(r.Dir)
 	}
 	if r.log == nil {
 		return err

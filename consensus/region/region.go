@@ -25,10 +25,8 @@ type Region struct {
 	snapshots  *snapshots
 	logs       *logStore
 	replica    *replica
-	texts      *textstore.Store // opened by Start
-	textLog    textstore.Log    // the log that points into texts
-	erasing    atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
-	textLocks  textLocks
+	textLog    *textstore.Log // opened by Start
+	erasure    pendingErasure
 	gate       gate
 	diskSpace  *diskMonitor
 	writeTimes writeTimes
@@ -114,7 +112,9 @@ func New(cfg Config) (*Region, error) {
 		onApplied:       region.onApplied,
 		onReplacing:     region.setAside,
 		onOpened:        region.onStateOpened,
-		onCopied:        func(dir string) error { return region.texts.LinkTo(dir) },
+		onCopied:        func(dir string) error { return region.textLog.Texts.LinkTo(dir) },
+		applyTexts:      func(log *raft.Log, receipts []fsm.Receipt) error { return region.textLog.Apply(log, receipts) },
+		syncTexts:       func() error { return region.textLog.Texts.Sync() },
 	}
 
 	region.snapshots.checkpoint = region.replica.checkpoint
@@ -171,10 +171,7 @@ func (r *Region) mayVote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if p := r.snapshots.newest(); p != nil {
-		last = max(last, p.Index)
-	}
-	return r.cfg.MayVote(ctx, last)
+	return r.cfg.MayVote(ctx, max(last, r.snapshots.index()))
 }
 
 func (r *Region) openHome() error {
@@ -185,18 +182,16 @@ func (r *Region) openHome() error {
 		return err
 	}
 
-	texts, err := textstore.Open(r.path(textsName))
-	if err != nil {
-		return err
-	}
-	r.texts = texts
-
 	backing, err := r.cfg.OpenLog(r.path(raftName))
 	if err != nil {
 		return err
 	}
 
-	r.textLog = textstore.Log{LogStore: backing, Texts: texts}
+	r.textLog, err = textstore.OpenLog(backing, r.path(textsName), r.snapshots.index())
+	if err != nil {
+		return errors.Join(err, backing.Close())
+	}
+
 	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
@@ -209,7 +204,11 @@ func (r *Region) openHome() error {
 
 	r.replica.mu.Lock() // ReadStale may already be called
 	defer r.replica.mu.Unlock()
-	return r.replica.start()
+
+	if err := r.replica.start(); err != nil {
+		return err
+	}
+	return r.textLog.Restore(r.replica.state, r.replica.index.Load())
 }
 
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
@@ -405,11 +404,9 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	}
 
 	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow for ever.
-	var last uint64 // that a snapshot covers
-	if p := r.snapshots.newest(); p != nil {
-		last = p.Index
-	}
-	if index >= last+r.cfg.SnapshotEntries || r.logs.sizes.stored() >= r.snapshotAt.Load()+r.cfg.SnapshotBytes {
+	manyEntries := index >= r.snapshots.index()+r.cfg.SnapshotEntries
+	manyBytes := r.logs.sizes.stored() >= r.snapshotAt.Load()+r.cfg.SnapshotBytes
+	if manyEntries || manyBytes || r.erasure.awaitsSnapshot(index) {
 		r.snapshot.Store(true)
 		periodic.Wake(r.maintainCh)
 	}
@@ -421,9 +418,14 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 
 // maintain takes snapshots, erases texts and closes connections to former peers. It runs on all nodes.
 func (r *Region) maintain() {
+	release := time.NewTicker(releaseInterval)
+	defer release.Stop()
+
 	for {
 		select {
 		case <-r.maintainCh:
+		case <-release.C:
+			r.snapshot.CompareAndSwap(false, r.textLog.HasStaged())
 		case <-r.closing:
 			return
 		}
@@ -433,6 +435,7 @@ func (r *Region) maintain() {
 		r.eraseTexts()
 		if r.snapshot.Swap(false) {
 			r.takeSnapshot()
+			r.releaseTexts()
 		}
 	}
 }

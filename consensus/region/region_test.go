@@ -196,7 +196,7 @@ func TestDecodedProofsStayWithTheirCommand(t *testing.T) {
 		}
 
 		done := make(chan error, 1)
-		l.current().Propose(fsm.EncodeProofs(stamp, [][]byte{[]byte("decoded")}), make([]*pci.Envelope, 1), func(_ *fsm.Result, err error) {
+		l.current().Propose(fsm.EncodeProofs(stamp, [][]byte{[]byte("decoded")}), make([]*pci.Envelope, 1), nil, func(_ *fsm.Result, err error) {
 			done <- err
 		})
 		if err := <-done; err != nil {

@@ -289,3 +289,11 @@ func (s *snapshots) newest() *pointer {
 	defer s.mu.Unlock()
 	return s.current
 }
+
+// index returns the last Raft entry that a snapshot covers, or 0.
+func (s *snapshots) index() uint64 {
+	if p := s.newest(); p != nil {
+		return p.Index
+	}
+	return 0
+}

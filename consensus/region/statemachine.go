@@ -56,6 +56,11 @@ type replica struct {
 	onCopied func(dir string) error
 	// onReplacing is called with the state that a received snapshot is about to replace.
 	onReplacing func(StateMachine) error
+	// applyTexts stores the attachments of an applied Raft entry, and syncTexts makes them durable.
+	applyTexts func(log *raft.Log, receipts []fsm.Receipt) error
+	syncTexts  func() error
+
+	applying sync.Mutex // held while the state may have entries whose attachments are not stored
 
 	mu    sync.RWMutex
 	state StateMachine // nil while it is being replaced and after it is closed
@@ -90,17 +95,7 @@ func (r *replica) note() {
 // ApplyBatch implements raft.BatchingFSM. Each response is a *fsm.Result, or an error where nothing was applied.
 func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
-	commands := make([]fsm.Command, 0, len(logs))
-	for _, log := range logs {
-		if log.Type == raft.LogCommand {
-			commands = append(commands, fsm.Command{
-				Index:   log.Index,
-				Term:    log.Term,
-				Data:    log.Data,
-				Decoded: r.decodedOf(log.Data),
-			})
-		}
-	}
+	commands := slices.DeleteFunc(slices.Clone(logs), func(log *raft.Log) bool { return log.Type != raft.LogCommand })
 
 	results, err := r.apply(commands)
 	if err != nil {
@@ -151,7 +146,7 @@ func (r *replica) proposed(command []byte) *proposal {
 	return p
 }
 
-func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
+func (r *replica) apply(commands []*raft.Log) ([]fsm.Result, error) {
 	if r.failed() != nil {
 		return nil, errStopped
 	}
@@ -168,23 +163,67 @@ func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
 
 	results := make([]fsm.Result, 0, len(commands))
 	for part := range slices.Chunk(commands, applyCommandsMax) {
-		stop := startWatchdog(r.limit, func() { r.fail(fmt.Errorf("apply: %w for %v", errStalled, r.limit)) })
-		done, err := r.state.Apply(part)
-		stop()
-		if err == nil && len(done) != len(part) {
-			err = fmt.Errorf("the state machine gave %d results for %d commands", len(done), len(part))
-		}
+		done, err := r.applyOrStop(part)
 		if err != nil {
-			// Stop acknowledging, because the store no longer matches the log.
-			r.fail(fmt.Errorf("apply Raft entries %d to %d: %w", part[0].Index, part[len(part)-1].Index, err))
-			return nil, errStopped
+			return nil, err
 		}
-
 		results = append(results, done...)
-		r.note()
 	}
 
 	return results, nil
+}
+
+// applyOrStop stops the replica if the commands fail or take too long. The caller must hold mu.
+func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
+	r.applying.Lock()
+	defer r.applying.Unlock()
+
+	stop := startWatchdog(r.limit, func() { r.fail(fmt.Errorf("apply: %w for %v", errStalled, r.limit)) })
+	defer stop()
+
+	results, err := r.applyWithTexts(logs)
+	if err != nil {
+		// Stop acknowledging, because the store no longer matches the log.
+		r.fail(fmt.Errorf("apply Raft entries %d to %d: %w", logs[0].Index, logs[len(logs)-1].Index, err))
+		return nil, errStopped
+	}
+	return results, nil
+}
+
+func (r *replica) applyWithTexts(logs []*raft.Log) ([]fsm.Result, error) {
+	commands := make([]fsm.Command, len(logs))
+	for i, log := range logs {
+		commands[i] = fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.decodedOf(log.Data)}
+	}
+
+	results, err := r.state.Apply(commands)
+	if err != nil {
+		return nil, err
+	}
+	if len(results) != len(commands) {
+		return nil, fmt.Errorf("the state machine gave %d results for %d commands", len(results), len(commands))
+	}
+
+	for i, log := range logs {
+		// The attachments of a skipped command were restored at the start, or came with a snapshot.
+		if len(log.Extensions) == 0 || results[i].Skipped {
+			continue
+		}
+		if err := r.applyTexts(log, results[i].Receipts); err != nil {
+			return nil, err
+		}
+	}
+
+	r.note()
+	return results, nil
+}
+
+// awaitApply waits until every ledger entry that the caller has seen has its attachments. It returns a Raft index that
+// covers these entries.
+func (r *replica) awaitApply() (applied uint64, err error) {
+	r.applying.Lock()
+	defer r.applying.Unlock()
+	return r.index.Load(), r.failed()
 }
 
 // applyCommandsMax is the number of commands in one call of Apply. They share a write of the store. Even with the
@@ -226,6 +265,9 @@ func (s *replicaSnapshot) Persist(to raft.SnapshotSink) error {
 			return fmt.Errorf("a newer snapshot was received: it ends at %d, this one at %d",
 				p.Index, sink.pointer.Index)
 		}
+		if err := s.replica.syncTexts(); err != nil {
+			return fmt.Errorf("make the attachments durable: %w", err)
+		}
 		return sink.persist(s.applied, state.Sync)
 	})
 }
@@ -244,7 +286,15 @@ func (r *replica) use(fn func(StateMachine) error) error {
 func (r *replica) checkpoint(dir string) (applied uint64, err error) {
 	err = r.use(func(state StateMachine) error {
 		applied = r.index.Load()
-		return errors.Join(state.Checkpoint(dir), r.onCopied(dir))
+		if err := state.Checkpoint(dir); err != nil {
+			return err
+		}
+
+		// The receiver skips the commands that the copy has, so their attachments must be in it too.
+		if _, err := r.awaitApply(); err != nil {
+			return err
+		}
+		return r.onCopied(dir)
 	})
 	return applied, err
 }

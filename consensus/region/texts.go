@@ -7,20 +7,20 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/pci"
 )
 
-// Texts beside proofs are replicated in their own Raft entry after the proofs are committed. So only texts of proofs
-// with a ledger entry use disk space, and the state machine never gets a text.
-
+// textLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine never
+// gets them. See [textstore.Log] and docs/design/decisions/0024.
 type textLog struct {
-	textstore.Log
+	*textstore.Log
 	raft.StableStore
 	backing LogBacking
 }
@@ -30,24 +30,69 @@ func (l *textLog) WritesFirst() bool {
 	return ok && w.WritesFirst()
 }
 
-func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Texts.Close()) }
+func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Close()) }
+
+// GetLog returns only the term of an entry whose attachments are unknown. Raft still compares that term, but such an
+// entry is never sent.
+func (l *textLog) GetLog(index uint64, log *raft.Log) error {
+	err := l.Log.GetLog(index, log)
+	if errors.Is(err, textstore.ErrReleased) {
+		*log = raft.Log{Index: log.Index, Term: log.Term, Type: boundaryType}
+		return nil
+	}
+	return err
+}
+
+// encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
+// the ledger, because a retry must not bring erased content back to the voters' disks.
+func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Text) ([]byte, error) {
+	if !slices.ContainsFunc(texts, func(attachments []detached.Text) bool { return len(attachments) > 0 }) {
+		return nil, nil
+	}
+
+	digests := make([][32]byte, len(proofs))
+	for i, proof := range proofs {
+		digests[i] = proof.Digest()
+	}
+
+	var entries []*fsm.Entry
+	err := r.replica.use(func(state StateMachine) (err error) {
+		entries, err = fsm.Query(state, func(v *fsm.View) ([]*fsm.Entry, error) { return v.EntriesOf(digests) })
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("look for repeated proofs: %w", err)
+	}
+
+	ofNewProofs := slices.Clone(texts)
+	for i, entry := range entries {
+		if entry != nil {
+			ofNewProofs[i] = nil
+		}
+	}
+	return textstore.Proposed(ofNewProofs), nil
+}
 
 // TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft
 // runs.
 func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
 	select {
 	case <-r.running:
-		return r.texts.From(first, last, bytesMax)
 	default:
 		return nil, 0, ErrClosed
 	}
+
+	if _, err := r.replica.awaitApply(); err != nil {
+		return nil, 0, err
+	}
+	return r.textLog.Texts.From(first, last, bytesMax)
 }
 
 // TextsArrived is [textstore.Store.Arrived].
 func (r *Region) TextsArrived() int64 {
 	select {
 	case <-r.running:
-		return r.texts.Arrived()
+		return r.textLog.Texts.Arrived()
 	default:
 		return 0
 	}
@@ -59,63 +104,12 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	if err != nil {
 		return fmt.Errorf("read which texts were erased: %w", err)
 	}
-	r.texts.Forbid(erasures)
-	if err := r.texts.TakeFrom(r.path(stateName)); err != nil {
+	r.textLog.Texts.Forbid(erasures)
+	if err := r.textLog.Texts.TakeFrom(r.path(stateName)); err != nil {
 		return err
 	}
 	r.eraseFrom(math.MaxInt64) // maintain runs after the first configuration
 	return nil
-}
-
-func (r *Region) noteErasures(receipts []fsm.Receipt) {
-	for i := range receipts {
-		rec := &receipts[i]
-		forgets := rec.Action == action.MemoryForget && rec.Record != ""
-		erases := rec.Action == action.TextErase || forgets
-
-		// Anybody can repeat a proof, and an erasure may read every file.
-		if erases && rec.Accepted() && !rec.Repeated {
-			r.eraseFrom(rec.Index)
-			periodic.Wake(r.maintainCh)
-		}
-	}
-}
-
-// eraseFrom lowers r.erasing to entry, so that the next eraseTexts covers it.
-func (r *Region) eraseFrom(entry int64) {
-	for was := r.erasing.Load(); was == 0 || entry < was; was = r.erasing.Load() {
-		if r.erasing.CompareAndSwap(was, entry) {
-			return
-		}
-	}
-}
-
-// eraseTexts carries out the erasures that eraseFrom has scheduled.
-func (r *Region) eraseTexts() {
-	from := r.erasing.Swap(0)
-	if from == 0 {
-		return
-	}
-
-	var all []fsm.Erasure
-	err := r.replica.use(func(state StateMachine) (err error) {
-		all, err = state.Erasures(0)
-		return err
-	})
-	count := 0
-	if err == nil {
-		count, err = r.texts.Erase(all, from)
-	}
-
-	switch {
-	case errors.Is(err, ErrClosed): // the next start repeats it
-	case err != nil:
-		r.erasing.CompareAndSwap(0, from)
-		r.cfg.Logger.Error("texts that an operator erased are still on this disk; "+
-			"the next snapshot or start tries again", "error", err)
-	case count > 0:
-		r.cfg.Logger.Info("texts were erased from this disk", "texts", count)
-	}
 }
 
 // removeCopy removes a copy of the state. It first overwrites the texts in it.

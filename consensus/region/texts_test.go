@@ -44,32 +44,55 @@ func filesWith(t *testing.T, home, text string) (files []string) {
 // submitWith commits a proof with its own session and a detached reason.
 func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, reason string) fsm.Receipt {
 	c.t.Helper()
-	text := detached.Text{Salt: [32]byte{1}, Text: reason}
-	d, err := text.Digest()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	agent.NowMillis = time.Now().UnixMilli()
-	env := agent.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Fields()}, "")
-	return c.commit(n, env, text)
+	proof, text := c.signWith(agent, session, reason)
+	return c.commit(n, proof, text)
 }
 
-func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Text) fsm.Receipt {
+func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, detached.Text) {
+	c.t.Helper()
+	text := detached.Text{Salt: [32]byte{1}, Text: reason}
+	digest, err := text.Digest()
+	noError(c.t, err)
+
+	agent.NowMillis = time.Now().UnixMilli()
+	data := map[string]any{"region": "a", "session": session, "reason": digest.Fields()}
+	return agent.Sign("session.open", data, ""), text
+}
+
+// commit commits a proof that must be accepted.
+func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...detached.Text) fsm.Receipt {
+	c.t.Helper()
+	receipt := c.receiptOf(n, proof, texts...)
+	if !receipt.Accepted() {
+		c.t.Fatalf("refused: %s", receipt.Message())
+	}
+	return receipt
+}
+
+func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...detached.Text) fsm.Receipt {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 
-	receipts, err := propose(ctx, n.current(), env.Canonical())
-	if err == nil && !receipts[0].Accepted() {
-		c.t.Fatalf("refused: %s", receipts[0].Message())
-	}
-	if err == nil {
-		err = n.current().KeepTexts(ctx, receipts, [][]detached.Text{texts})
-	}
+	stamp, err := n.current().Stamp(ctx)
+	noError(c.t, err)
+
+	var result *fsm.Result
+	done := make(chan error, 1)
+	command := fsm.EncodeProofs(stamp, [][]byte{proof.Canonical()})
+	n.current().Propose(command, []*pci.Envelope{proof}, [][]detached.Text{texts}, func(r *fsm.Result, err error) {
+		result = r
+		done <- err
+	})
+	noError(c.t, <-done)
+	return result.Receipts[0]
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
 	if err != nil {
-		c.t.Fatal(err)
+		t.Fatal(err)
 	}
-	return receipts[0]
 }
 
 // TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time,
@@ -81,11 +104,12 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	agent, operator := c.fed.Agent("agent-1", time.Now().UnixMilli()), c.fed.Operator("a", time.Now().UnixMilli())
 	l := c.leader()
 	const secret, kept, later = "the customer is called Ada Lovelace", "this may be known", "written while one was away"
-	first := c.submitWith(l, agent, "s-secret", secret)
+	secretProof, secretText := c.signWith(agent, "s-secret", secret)
+	first := c.commit(l, secretProof, secretText)
 	second := c.submitWith(l, agent, "s-kept", kept)
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "every voter to have the text", func() bool {
-			return len(filesWith(t, n.home, secret)) == 1
+			return len(filesWith(t, n.home, secret)) > 0
 		})
 	}
 
@@ -113,14 +137,10 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	})
 
 	// Sending the proof with its text again must not restore the text.
-	again := detached.Text{Salt: [32]byte{1}, Text: secret}
-	first.Repeated = true
-	if err := l.current().KeepTexts(t.Context(), []fsm.Receipt{first}, [][]detached.Text{{again}}); err != nil {
-		t.Fatal(err)
-	}
+	c.commit(l, secretProof, secretText)
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "all to hold the same", func() bool {
-			return n.current().Status().Entries == l.current().Status().Entries
+			return n.current().Status().AppliedIndex == l.current().Status().AppliedIndex
 		})
 		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
 			texts, _, err := n.current().TextsFrom(entry, entry, 1)

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -50,7 +52,7 @@ func (q *Queue) propose() {
 
 // mayPropose reports whether the verified proofs should go into a Raft entry now. The caller must hold mu.
 func (q *Queue) mayPropose() bool {
-	return len(q.verified) > 0 && q.entries < entriesMax && q.textRounds < entriesMax && q.entryDue(0)
+	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
 }
 
 // entryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more as
@@ -64,7 +66,7 @@ func (q *Queue) entryDue(unverified int) bool {
 	for i := 0; i < len(q.verified) && missing > 0; i++ {
 		missing -= q.verified[i].left
 	}
-	return q.entries+q.textRounds == 0 || missing <= 0
+	return q.entries == 0 || missing <= 0
 }
 
 // proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their
@@ -93,7 +95,7 @@ func (q *Queue) proposeEntries() {
 
 		command, decoded := encode(stamp, batch)
 		start := time.Now()
-		region.Propose(command, decoded, func(result *fsm.Result, err error) {
+		region.Propose(command, decoded, textsOf(batch), func(result *fsm.Result, err error) {
 			if q.cfg.Traces != nil {
 				q.traceEntry(batch, start, region.AppliedFrom(command), err)
 			}
@@ -131,6 +133,14 @@ func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.En
 	return fsm.EncodeProofs(stampMillis, canonical), decoded
 }
 
+func textsOf(batch []proof) [][]detached.Text {
+	texts := make([][]detached.Text, len(batch))
+	for i, p := range batch {
+		texts[i] = p.of.texts[p.at]
+	}
+	return texts
+}
+
 // refuse fails all submissions that wait for a Raft entry. The caller must hold mu.
 func (q *Queue) refuse(err error) {
 	for _, s := range q.verified {
@@ -164,7 +174,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 			if e == nil {
 				continue
 			}
-			size += len(e.Canonical())
+			size += len(e.Canonical()) + textstore.ProposedBytes(s.texts[s.next])
 			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
 			if len(batch) == fsm.BatchProofsMax || tooManyBytes {
 				return batch
@@ -199,7 +209,6 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	var completed []*submission
 	for i, p := range batch {
 		// The source pays even if its caller has hung up.
 		if err == nil {
@@ -217,11 +226,7 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 			p.of.outcomes[p.at].Receipt = result.Receipts[i]
 		}
 		p.of.settle(1, err)
-		if p.of.left == 0 && p.of.err == nil {
-			completed = append(completed, p.of)
-		}
 	}
-	q.keepTexts(completed)
 
 	q.entries--
 	q.propose()

@@ -38,27 +38,6 @@ type fakeRegion struct {
 	propose   func(ctx context.Context, call int) error   // called before the receipts are made, if set
 	apply     func(command []byte) ([]fsm.Receipt, error) // makes the receipts, if set
 	texts     []detached.Text                             // stored texts
-	keep      func(call int) error                        // called before texts are stored, if set
-	keeps     int
-}
-
-func (r *fakeRegion) KeepTexts(_ context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.keeps++
-	if r.keep != nil {
-		if err := r.keep(r.keeps); err != nil {
-			return err
-		}
-	}
-
-	if len(receipts) != len(texts) {
-		return errors.New("there are not as many receipts as proofs with texts")
-	}
-
-	r.texts = append(r.texts, slices.Concat(texts...)...)
-	return nil
 }
 
 func (r *fakeRegion) IsLeader() bool { return *r.leader.Load() == r.self }
@@ -90,7 +69,7 @@ func (r *fakeRegion) Stamp(ctx context.Context) (int64, error) {
 func (r *fakeRegion) AppliedFrom([]byte) time.Time { return time.Now() }
 
 // Propose handles commands in the order of its calls, like Raft's log.
-func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, done func(*fsm.Result, error)) {
+func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error)) {
 	var c struct {
 		_        struct{} `cbor:",toarray"`
 		Kind     uint8
@@ -106,6 +85,7 @@ func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, done func(
 
 	r.mu.Lock()
 	r.proposed = append(r.proposed, decoded)
+	r.texts = append(r.texts, slices.Concat(texts...)...)
 	if c.Document != nil {
 		r.documents = append(r.documents, c.Document)
 	}

@@ -40,14 +40,12 @@ type Decided struct {
 // Region is the part of [region.Region] that a [Queue] needs.
 type Region interface {
 	Stamp(ctx context.Context) (millis int64, err error)
-	Propose(command []byte, decoded []*pci.Envelope, done func(*fsm.Result, error))
+	Propose(command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error))
 	IsLeader() bool
 	LeaderID() raft.ServerID
 	Configuration() raft.Configuration
 	// AppliedFrom returns when this node began to apply a command. It is valid until Propose's call of done returns.
 	AppliedFrom(command []byte) time.Time
-	// KeepTexts stores the detached texts of proofs that have these receipts.
-	KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error
 }
 
 // Config configures a [Queue].
@@ -127,10 +125,9 @@ type Queue struct {
 	servedFloor float64
 
 	// Submissions that wait for a Raft entry.
-	verified   []*submission
-	entries    int  // being committed
-	textRounds int  // being committed
-	proposing  bool // proposeEntries is running
+	verified  []*submission
+	entries   int  // being committed
+	proposing bool // proposeEntries is running
 
 	pausedUntil time.Time // of the next Raft entry; see pace.go
 
@@ -219,7 +216,6 @@ type submission struct {
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
 	texts     [][]detached.Text // detached texts of each envelope
 	outcomes  []Decided
-	textRound *textRound     // stores the texts; only read it with mu, even after done
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
 	next      int            // first proof without a Raft entry

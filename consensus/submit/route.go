@@ -131,10 +131,7 @@ func (q *Queue) lead(ctx context.Context, s *submission) error {
 		q.verify(s)
 	}
 
-	if err := q.wait(ctx, s, q.cfg.attemptTimeout); err != nil {
-		return err
-	}
-	return q.awaitTexts(ctx, s)
+	return q.wait(ctx, s, q.cfg.attemptTimeout)
 }
 
 type silence struct {

@@ -19,10 +19,19 @@ const doneName = "erased" // a file with the index of the last erasure that was 
 
 // Forbid prevents erased texts from being stored again. all must have every erasure in the ledger.
 func (s *Store) Forbid(all []fsm.Erasure) {
-	e := erasedBy(all)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.erased = e
+	s.erased.Store(erasedBy(all))
+}
+
+// withoutErased returns the records of a block that [Store.Forbid] allows.
+func (s *Store) withoutErased(block []byte) []byte {
+	erased := s.erased.Load()
+	kept := make([]byte, 0, len(block))
+	frames(block, func(at int, f *frame) {
+		if !erased.has(f) {
+			kept = append(kept, block[at:at+f.size]...)
+		}
+	})
+	return kept
 }
 
 // Erase overwrites the erased texts that are still in the store, and returns their number. all must have every erasure
@@ -77,7 +86,7 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 func (s *Store) eraseIn(number uint32, match *erased) (count int, sums map[[4]byte]bool, err error) {
 	sums = map[[4]byte]bool{}
 	noteAndMatch := func(f *frame) bool {
-		if f.session == "" {
+		if len(f.session) == 0 {
 			sums[[4]byte(f.sum[:])] = true
 		}
 		return match.has(f)
@@ -97,9 +106,15 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 		return 0, err
 	}
 
+	matched := false
 	frames(b, func(at int, one *frame) {
+		if !match(one) {
+			return
+		}
+		matched = true
+
 		// A damaged body, or one that a crash left half erased, no longer has its hash, but can still be read.
-		if !match(one) || len(bytes.TrimLeft(one.body, "\x00")) == 0 {
+		if len(bytes.TrimLeft(one.body, "\x00")) == 0 {
 			return
 		}
 
@@ -108,7 +123,8 @@ func overwrite(f *os.File, size int64, match func(f *frame) bool) (count int, er
 		err = errors.Join(err, werr)
 	})
 
-	if count > 0 {
+	// The zeros of a process that was killed may be only in the page cache.
+	if matched {
 		err = errors.Join(err, f.Sync())
 	}
 	return count, err

@@ -44,12 +44,12 @@ func erasedBy(list []fsm.Erasure) *erased {
 
 func (e *erased) has(f *frame) bool {
 	_, named := e.texts[f.sum]
-	if named || f.entry < e.sessions[f.session] || f.entry < e.agents[f.agent] {
+	if named || f.entry < e.sessions[string(f.session)] || f.entry < e.agents[string(f.agent)] {
 		return true
 	}
 
 	// Only a text outside of a session can be a memory.
-	return f.session == "" && f.entry < e.memories[fsm.MemoryText{Author: f.agent, Text: f.sum}]
+	return len(f.session) == 0 && f.entry < e.memories[fsm.MemoryText{Author: string(f.agent), Text: f.sum}]
 }
 
 // spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so

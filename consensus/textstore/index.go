@@ -16,8 +16,8 @@ const (
 	spanBytesMax = 8 << 10 // of a span with several records
 )
 
-// index finds the records of an entry. The names of the segments are not enough for that, because a text may arrive
-// long after its proof. Any number of segments can then cover one entry.
+// index finds the records of an entry. The names of the segments are not enough for that, because pruning
+// moves the texts of memories, and a snapshot can bring old ones. Any number of segments can then cover one entry.
 //
 // The index is in memory. It reads each part of a segment once, when a lookup first needs it.
 type index struct {

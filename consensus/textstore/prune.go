@@ -9,8 +9,6 @@ import (
 	"os"
 	"slices"
 	"syscall"
-
-	"github.com/hashicorp/raft"
 )
 
 // PruneBefore deletes the texts of the entries before first, in whole segments. The texts of the lasting entries, such
@@ -20,14 +18,16 @@ import (
 // call deletes it. Call PruneBefore from one goroutine at a time.
 func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[int64]bool, error)) error {
 	due, err := l.Texts.segmentsBefore(first)
-	if err != nil || len(due) == 0 {
+	if err != nil {
 		return err
 	}
 
-	named, err := l.oldestSegment(ctx)
-	if err != nil || due[0].number >= named {
-		return err
+	needed := l.oldestApplied()
+	due = slices.DeleteFunc(due, func(one *segment) bool { return one.last >= needed })
+	if len(due) == 0 {
+		return nil
 	}
+
 	keep, err := lasting()
 	if err != nil {
 		return err
@@ -36,7 +36,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 	// On a full disk no text can move, but other segments can go and make room.
 	var failure error
 	for _, one := range due {
-		if one.number >= named || ctx.Err() != nil {
+		if ctx.Err() != nil {
 			break
 		}
 		if err := l.Texts.prune(one, first, keep); err != nil {
@@ -46,33 +46,16 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 	return errors.Join(failure, ctx.Err())
 }
 
-// oldestSegment returns the lowest number of a segment that the log names, or [math.MaxUint32].
-func (l *Log) oldestSegment(ctx context.Context) (uint32, error) {
-	first, err := l.FirstIndex()
-	if err != nil {
-		return 0, err
-	}
-	last, err := l.LastIndex()
-	if err != nil {
-		return 0, err
-	}
+// oldestApplied returns the lowest ledger entry whose texts [Log.GetLog] may need, or [math.MaxInt64].
+func (l *Log) oldestApplied() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 
-	for index := max(first, 1); index <= last && ctx.Err() == nil; index++ {
-		var entry raft.Log
-		err := l.LogStore.GetLog(index, &entry)
-		if errors.Is(err, raft.ErrLogNotFound) {
-			continue // Raft has shortened its log meanwhile
-		}
-		if err != nil {
-			return 0, fmt.Errorf("read entry %d of the Raft log: %w", index, err)
-		}
-
-		// Later entries were stored later, so none of them names an older segment.
-		if place, err := placeOf(&entry); err != nil || place.Length > 0 {
-			return place.Segment, err
-		}
+	oldest := int64(math.MaxInt64)
+	for _, entries := range l.applied {
+		oldest = min(oldest, entries.first)
 	}
-	return math.MaxUint32, ctx.Err()
+	return oldest
 }
 
 // segmentsBefore returns the sealed segments that have only entries before first, oldest first.
@@ -145,8 +128,7 @@ func hasOtherLinks(file fs.FileInfo) bool {
 // remove deletes a sealed segment. It overwrites the file first, because no later erasure can reach its bytes.
 func (s *Store) remove(one *segment) error {
 	err := s.with(one.number, func(file *os.File, size int64) error {
-		_, err := file.WriteAt(make([]byte, size), 0)
-		return errors.Join(err, file.Sync())
+		return errors.Join(zero(file, 0, size), file.Sync())
 	})
 	// A file system that needs room for that does not write in place, so overwriting is of no use there.
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {

@@ -28,11 +28,19 @@ func must(t testing.TB, err error) {
 func oldTexts(t *testing.T) (*textstore.Log, string) {
 	t.Helper()
 	dir := t.TempDir()
-	log := &textstore.Log{LogStore: raft.NewInmemStore(), Texts: open(t, dir)}
-	block := textstore.AppendRecord(nil, record(memoryEntry, "", "a", "a memory"))
-	block = textstore.AppendRecord(block, record(2, "s", "a", "a step"))
-	must(t, log.StoreLog(&raft.Log{Index: 1, Extensions: block}))
+	log := openLog(t, raft.NewInmemStore(), dir, 0)
+	entry := stage(t, log, 1, "a memory", "a step")
+	must(t, log.Apply(entry, []fsm.Receipt{{HasEntry: true, Index: memoryEntry, AgentID: "a"}, accepted(2)}))
+	must(t, log.Release(1))
 	return log, dir
+}
+
+// truncate removes the entry of [oldTexts] from the log, as a later snapshot does.
+func truncate(t *testing.T, log *textstore.Log) {
+	t.Helper()
+	stage(t, log, 2)
+	must(t, log.DeleteRange(1, 1))
+	must(t, log.Release(2))
 }
 
 func prune(t *testing.T, log *textstore.Log, first int64) {
@@ -49,7 +57,7 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 
 	sent := t.TempDir()
 	must(t, log.Texts.LinkTo(sent))
-	must(t, log.DeleteRange(1, 1))
+	truncate(t, log)
 	prune(t, log, 3)
 	if !holds(t, sent, "a step") {
 		t.Error("pruning has changed a Raft snapshot that is being sent")
@@ -69,7 +77,7 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 
 func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 	log, dir := oldTexts(t)
-	must(t, log.DeleteRange(1, 1))
+	truncate(t, log)
 	must(t, log.Texts.Close())
 	path := filepath.Join(dir, "00000001-1-2")
 	whole, err := os.ReadFile(path)
@@ -98,7 +106,7 @@ func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 
 func TestAMovingMemoryIsNeverMissed(t *testing.T) {
 	log, _ := oldTexts(t)
-	must(t, log.DeleteRange(1, 1))
+	truncate(t, log)
 
 	var readers sync.WaitGroup
 	t.Cleanup(readers.Wait)

@@ -51,7 +51,7 @@ func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64
 
 		frames(content, func(_ int, f *frame) {
 			if f.entry >= first && f.entry < next && !r.erased.has(f) && f.there() {
-				records = append(records, Record{Entry: f.entry, Session: f.session, Agent: f.agent, Text: f.text()})
+				records = append(records, f.record())
 			}
 		})
 		records, next = firstBytes(records, next, bytesMax)

@@ -13,7 +13,7 @@ import (
 //
 //	4 bytes   CRC-32C of the header after it
 //	2, 2, 4   lengths of session, agent and body
-//	8         index of the ledger's entry
+//	8         index of the ledger's entry; see also firstProposed
 //	32        SHA-256 of the body
 //	          session, agent
 //	          body: salt and text, all zeros once erased
@@ -37,26 +37,30 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 
 // AppendRecord appends the encoding of a record.
 func AppendRecord(b []byte, r *Record) []byte {
-	from := len(b)
-	b = append(b, make([]byte, checksumBytes)...)
-	b = binary.BigEndian.AppendUint16(b, uint16(len(r.Session)))                      //nolint:gosec // the state machine limits it
-	b = binary.BigEndian.AppendUint16(b, uint16(len(r.Agent)))                        //nolint:gosec // the envelope limits it
-	b = binary.BigEndian.AppendUint32(b, uint32(detached.SaltBytes+len(r.Text.Text))) //nolint:gosec // detached.Check limits it
-	b = binary.BigEndian.AppendUint64(b, uint64(r.Entry))                             //nolint:gosec // an index is never negative
-	sum := r.Text.Sum()
-	b = append(b, sum[:]...)
-	b = append(b, r.Session...)
-	b = append(b, r.Agent...)
-	binary.BigEndian.PutUint32(b[from:], checksum(b[from+checksumBytes:]))
-
+	b = appendHeader(b, r.Entry, r.Session, r.Agent, r.Text.Sum(), detached.SaltBytes+len(r.Text.Text))
 	b = append(b, r.Text.Salt[:]...)
 	return append(b, r.Text.Text...)
+}
+
+func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size]byte, bodyBytes int) []byte {
+	from := len(b)
+	b = append(b, make([]byte, checksumBytes)...)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(session))) //nolint:gosec // the state machine limits it
+	b = binary.BigEndian.AppendUint16(b, uint16(len(agent)))   //nolint:gosec // the envelope limits it
+	b = binary.BigEndian.AppendUint32(b, uint32(bodyBytes))    //nolint:gosec // detached.Check limits it
+	b = binary.BigEndian.AppendUint64(b, uint64(entry))        //nolint:gosec // an index is never negative
+	b = append(b, sum[:]...)
+	b = append(b, session...)
+	b = append(b, agent...)
+
+	binary.BigEndian.PutUint32(b[from:], checksum(b[from+checksumBytes:]))
+	return b
 }
 
 type frame struct {
 	entry          int64
 	sum            [sha256.Size]byte
-	session, agent string
+	session, agent []byte
 	header, size   int // bytes
 	body           []byte
 }
@@ -83,8 +87,8 @@ func parseFrame(b []byte) (f frame, ok bool) {
 
 	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
 	f.sum = [sha256.Size]byte(b[20:])
-	f.session = string(b[fixedBytes : fixedBytes+sessionLen])
-	f.agent = string(b[fixedBytes+sessionLen : f.header])
+	f.session = b[fixedBytes : fixedBytes+sessionLen]
+	f.agent = b[fixedBytes+sessionLen : f.header]
 	f.body = b[f.header:f.size]
 	return f, f.entry >= 0
 }
@@ -115,6 +119,7 @@ func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
 // there reports whether the text is neither erased nor damaged.
 func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
 
-func (f *frame) text() detached.Text {
-	return detached.Text{Salt: [detached.SaltBytes]byte(f.body), Text: string(f.body[detached.SaltBytes:])}
+func (f *frame) record() Record {
+	text := detached.Text{Salt: [detached.SaltBytes]byte(f.body), Text: string(f.body[detached.SaltBytes:])}
+	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: text}
 }

@@ -1,9 +1,9 @@
 // Package textstore stores the texts that belong to a region's entries but are not part of them, so that they can be
 // erased. Each voter has such a store.
 //
-// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore writes each text to
-// exactly one place, in files of its own, and erases it by overwriting that place. This includes texts in Raft's log:
-// [Log] stores them here and adds them again when an entry is read.
+// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore keeps texts in
+// files of its own, and erases them by overwriting. This includes the texts that Raft replicates: [Log] keeps them out
+// of Raft's files.
 //
 // An erased text can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies of the
 // files, such as backups.
@@ -19,7 +19,9 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/durable"
 )
 
@@ -31,8 +33,9 @@ const (
 
 // Store stores texts in a directory. It is safe for concurrent use.
 type Store struct {
-	dir   string
-	index index
+	dir    string
+	index  index
+	erased atomic.Pointer[erased]
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	overwriting sync.Mutex   // held during an erasure
@@ -42,9 +45,9 @@ type Store struct {
 	segments []*segment // by number; the last one may be open for appending
 	open     *os.File   // the last segment; nil if the next append begins a new one
 	size     int64      // size of the open segment
-	erased   *erased
-	arrived  int64 // see Arrived
-	cut      int64 // the highest first entry of [Log.PruneBefore]
+	failure  error      // of a sync, after which the content of the disk is unknown
+	arrived  int64      // see Arrived
+	cut      int64      // the highest first entry of [Log.PruneBefore]
 }
 
 // segment is a file of records. When it is sealed, its name gets the range of its entries.
@@ -75,7 +78,8 @@ func parseName(name string) (s *segment, ok bool) {
 
 // Open opens the texts in a directory. The first append makes the directory if it does not exist.
 func Open(dir string) (*Store, error) {
-	store := &Store{dir: dir, erased: erasedBy(nil)}
+	store := &Store{dir: dir}
+	store.Forbid(nil)
 	store.index.spans = map[int64][]span{}
 	store.index.readTo = map[uint32]int64{}
 
@@ -95,17 +99,35 @@ func Open(dir string) (*Store, error) {
 			continue
 		}
 
-		// The process ended before it sealed this segment. An incomplete record at the end is never read.
-		b, err := os.ReadFile(store.path(one))
-		if err == nil {
-			one.first, one.last = rangeOf(b)
-			err = store.seal(one)
-		}
-		if err != nil {
+		if err := store.sealAfterCrash(one); err != nil {
 			return nil, fmt.Errorf("open the texts: %w", err)
 		}
 	}
 	return store, nil
+}
+
+// sealAfterCrash seals a segment that the previous process left open. A power failure can leave a gap in its unsynced
+// end. No erasure would find the records behind that gap, so they are overwritten.
+func (s *Store) sealAfterCrash(one *segment) error {
+	err := s.with(one.number, func(file *os.File, size int64) error {
+		content, err := readAt(file, 0, size)
+		if err != nil {
+			return err
+		}
+
+		readable := 0
+		frames(content, func(at int, f *frame) { readable = at + f.size })
+		one.first, one.last = rangeOf(content)
+
+		if err := zero(file, int64(readable), size); err != nil {
+			return err
+		}
+		return file.Sync()
+	})
+	if err != nil {
+		return err
+	}
+	return s.seal(one)
 }
 
 // readDir lists a directory. One that does not exist is empty.
@@ -144,16 +166,33 @@ type Place struct {
 
 // Append stores a block of records durably and returns its place. It omits erased texts.
 func (s *Store) Append(block []byte) (Place, error) {
+	place, err := s.appendUnsynced(block)
+	if err != nil {
+		return Place{}, err
+	}
+
+	// Even an empty block is synced, because the caller may have left out records that are not durable yet.
+	return place, s.Sync()
+}
+
+// Sync makes all records durable. After a failure, every later write and sync fails too, because the kernel may have
+// dropped the pages and would report success.
+func (s *Store) Sync() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	kept := make([]byte, 0, len(block))
-	frames(block, func(at int, f *frame) {
-		if !s.erased.has(f) {
-			kept = append(kept, block[at:at+f.size]...)
-		}
-	})
+	if s.failure == nil && s.open != nil {
+		s.failure = s.open.Sync()
+	}
+	return s.failure
+}
 
+func (s *Store) appendUnsynced(block []byte) (Place, error) {
+	// An erasure lists the segments under mu. So it either forbids a record in time, or finds it in a file.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	kept := s.withoutErased(block)
 	if len(kept) == 0 {
 		return Place{}, nil
 	}
@@ -165,8 +204,12 @@ func (s *Store) Append(block []byte) (Place, error) {
 	return p, err
 }
 
-// write appends a block durably, in a new segment if the open one has no room. The caller must hold mu.
+// write appends a block, in a new segment if the open one has no room. The caller must hold mu.
 func (s *Store) write(block []byte) (Place, error) {
+	if s.failure != nil {
+		return Place{}, s.failure
+	}
+
 	if s.open != nil && s.size+int64(len(block)) > segmentBytesMax {
 		if err := s.end(); err != nil {
 			return Place{}, err
@@ -180,9 +223,6 @@ func (s *Store) write(block []byte) (Place, error) {
 	}
 
 	if _, err := s.open.WriteAt(block, s.size); err != nil {
-		return Place{}, err
-	}
-	if err := s.open.Sync(); err != nil {
 		return Place{}, err
 	}
 
@@ -208,7 +248,7 @@ func (s *Store) Arrived() (entry int64) {
 
 // begin makes the next segment. The caller must hold mu.
 func (s *Store) begin() error {
-	if err := os.MkdirAll(s.dir, dirMode); err != nil {
+	if err := durable.MkdirAll(s.dir, dirMode); err != nil {
 		return err
 	}
 
@@ -231,14 +271,20 @@ func (s *Store) begin() error {
 	return nil
 }
 
-// end seals the open segment, if there is one. The caller must hold mu.
+// end syncs and seals the open segment, if there is one. The caller must hold mu.
 func (s *Store) end() error {
 	if s.open == nil {
-		return nil
+		return s.failure
 	}
-	err := s.open.Close()
+
+	s.failure = errors.Join(s.failure, s.open.Sync(), s.open.Close())
 	s.open = nil
-	return errors.Join(err, s.seal(s.segments[len(s.segments)-1]))
+
+	// After a failure, the segment stays unsealed, so that the next start checks its end.
+	if s.failure == nil {
+		s.failure = s.seal(s.segments[len(s.segments)-1])
+	}
+	return s.failure
 }
 
 // Close closes the store. It can be called more than once.
@@ -294,9 +340,8 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 
 		err := s.visitPlaces(places, func(f *frame) {
 			if f.entry >= from && f.entry < next && f.there() {
-				text := f.text()
-				records = append(records, Record{Entry: f.entry, Session: f.session, Agent: f.agent, Text: text})
-				bytes += int64(len(text.Text))
+				records = append(records, f.record())
+				bytes += int64(len(f.body) - detached.SaltBytes)
 			}
 		})
 		if err != nil {
@@ -323,10 +368,7 @@ func (s *Store) missingBeside(ignored uint32, block []byte) ([]byte, error) {
 		return nil, err
 	}
 
-	s.mu.Lock()
-	erased := s.erased
-	s.mu.Unlock()
-
+	erased := s.erased.Load()
 	wanted := map[textKey]bool{}
 	var places []Place
 	frames(block, func(_ int, f *frame) {

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
@@ -275,40 +273,6 @@ func TestCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 	want(t, from, 2, "only one has it")
-}
-
-func TestLog(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "texts")
-	s := open(t, dir)
-	under := raft.NewInmemStore()
-	log := &textstore.Log{LogStore: under, Texts: s}
-	a, b := record(1, "s", "a", "stays"), record(1, "s", "a", "goes")
-	block := textstore.AppendRecord(textstore.AppendRecord(nil, a), b)
-	entries := []*raft.Log{{Index: 1, Data: []byte("x")}, {Index: 2, Extensions: block}}
-	if err := log.StoreLogs(entries); err != nil {
-		t.Fatal(err)
-	}
-	if !bytes.Equal(entries[1].Extensions, block) {
-		t.Error("Raft's own entry was changed")
-	}
-
-	read := func(index uint64, want []byte) {
-		t.Helper()
-		var got raft.Log
-		if err := log.GetLog(index, &got); err != nil || !bytes.Equal(got.Extensions, want) {
-			t.Errorf("entry %d has the texts %q, want %q: %v", index, got.Extensions, want, err)
-		}
-	}
-
-	read(1, nil)
-	read(2, block)
-	var kept raft.Log
-	if err := under.GetLog(2, &kept); err != nil || bytes.Contains(kept.Extensions, []byte("stays")) {
-		t.Errorf("the log itself holds %q: %v", kept.Extensions, err)
-	}
-
-	erase(t, s, 1, fsm.Erasure{Index: 5, Texts: [][32]byte{b.Text.Sum()}})
-	read(2, textstore.AppendRecord(nil, a))
 }
 
 func FuzzRecords(f *testing.F) {
