@@ -88,6 +88,9 @@ mkdir -p "$(dirname "$out")"
 	echo "To get the source code of a module, run: go mod download -json MODULE@VERSION"
 	echo
 	awk '{print $1 "@" $2}' "$work/dependencies"
+	echo
+	echo "The container images also contain Mozilla's CA certificates, under the Mozilla Public License 2.0"
+	echo "(https://mozilla.org/MPL/2.0/). Their source is at https://wiki.mozilla.org/CA/Included_Certificates."
 
 	# Equal texts are printed once, below all of their names.
 	cd "$work/texts"
