@@ -77,6 +77,9 @@ type replica struct {
 var _ raft.BatchingFSM = (*replica)(nil)
 
 func (r *replica) start() error {
+	r.applying.Lock() // onOpened takes the attachments of a received snapshot
+	defer r.applying.Unlock()
+
 	state, err := r.open()
 	if err != nil {
 		return fmt.Errorf("open the state: %w", err)

@@ -278,11 +278,8 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 		sendNew()
 		sendErased()
 		expect("after they arrived", "bobs new")
-		_, send := m.announce("alice", "person", "soon", "")
-		time.AfterFunc(time.Second, send)
-		expect("while a text is on its way", "soon bobs new")
 		erase("texts", []any{fmt.Sprintf("%x", (&detached.Text{Text: "bobs"}).Sum())})
-		expect("after text.erase", "soon new")
+		expect("after text.erase", "new")
 	})
 }
 
@@ -290,23 +287,11 @@ func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMemories(t)
 		began := time.Now()
-		took := make(chan time.Duration, 1)
 		m.announce("alice", "person", "never sent", "")
-		go func() {
-			if _, err := m.follower.Search(t.Context(), 0, nil, wire.MemoryQuery{}); err != nil {
-				t.Error(err)
-			}
-			took <- time.Since(began)
-		}()
 
-		for i := range 3 {
-			<-time.After(time.Second)
-			synctest.Wait()
-			m.announce("alice", "person", fmt.Sprint("never sent ", i), "")
-		}
-
-		if d := <-took; d > 3*time.Second {
-			t.Errorf("the read took %v, want about two seconds", d)
+		_, err := m.follower.Search(t.Context(), 0, nil, wire.MemoryQuery{})
+		if took := time.Since(began); err != nil || took > 0 {
+			t.Errorf("the read took %v (%v), want no wait", took, err)
 		}
 	})
 }
@@ -322,7 +307,7 @@ func TestNoExpiryMakesAnAnswerUnreadable(t *testing.T) {
 	}
 }
 
-// TestReadsOfMemoriesLeaveRoom floods a node with reads that wait for texts which never come.
+// TestReadsOfMemoriesLeaveRoom floods a node with reads that wait for a stalled index.
 func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const perOwner, requests = 32, 100
@@ -330,7 +315,6 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 		s := m.serve(api.Config{RequestsMax: requests})
 		flood := func(agent string, want int64) {
 			t.Helper()
-			m.announce(agent, "person", "never sent", "")
 			var refused atomic.Int64
 			for range requests {
 				go func() {
@@ -348,14 +332,23 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 
 		m.store("alice", "person", "alices", "")
 		alice := visitor{peer: fsmtest.Key("agent-alice")}
+		resume := make(chan struct{})
+		m.stall = func() { <-resume }
 		flood("bob", perOwner)
-		if got := alice.recalled(s, `{}`); got != "alices" {
-			t.Errorf("during the flood of another owner, a search gives %q", got)
-		}
 
-		flood("rita", requests/2-perOwner)
+		// A search of another owner is still admitted, and takes one place.
+		found := make(chan string, 1)
+		go func() { found <- alice.recalled(s, `{}`) }()
+		synctest.Wait()
+
+		flood("rita", requests/2-perOwner-1)
 		if w := alice.ask(s, http.MethodGet, "/v1/agents/alice", ""); w.Code != http.StatusOK {
 			t.Errorf("during the floods, another request gets the status %d", w.Code)
+		}
+
+		close(resume)
+		if got := <-found; got != "alices" {
+			t.Errorf("during the flood of another owner, a search gives %q", got)
 		}
 
 		<-time.After(time.Minute)

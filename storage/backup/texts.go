@@ -23,8 +23,8 @@ const (
 	// countsName is the file with the number of texts in each file of textsName. The ledger cannot show that a text is
 	// missing, because an agent may sign a digest without sending its text.
 	countsName = "text-counts.json"
-	// textsSettle is how long after its proof a text may arrive, because a client submitted both again. Each run reads
-	// the texts of this period before the last run again.
+	// Each run reads the texts of this period before the last run again, because the voter that served them may have
+	// lagged behind the one that served the entries.
 	textsSettle = 5 * time.Minute
 )
 

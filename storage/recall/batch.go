@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
@@ -35,7 +34,6 @@ func (b *batch) apply(from, to int64) error {
 		var text string
 		_, text, err = b.record(late[i].ID, late[i].Index, 1)
 		if text != "" {
-			delete(b.awaited, late[i].ID)
 			err = b.tx.Fill(late[i], text)
 		}
 	}
@@ -114,9 +112,6 @@ func (b *batch) add(e *fsm.Entry, m memory.Memory) error {
 	if r := e.Outcome.Ruling; r != nil {
 		m.Approver = r.Approver
 	}
-	if text == "" && !m.Forgotten {
-		b.awaited[m.ID] = awaited{m.Key, time.Now().Add(textGrace)}
-	}
 	return b.tx.Add(m)
 }
 
@@ -125,7 +120,6 @@ func (b *batch) forget(id string, entry int64) error {
 	for id != "" {
 		rec, err := b.view.Memory(id)
 		if err == nil && rec.Forgotten == entry {
-			delete(b.awaited, id)
 			err = b.tx.Forget(id)
 		}
 		if err != nil {
@@ -143,7 +137,6 @@ func (b *batch) erase(e fsm.Erasure) error {
 		var rec *fsm.Memory
 		rec, err = b.view.Memory(ids[i])
 		if err == nil && erases(e, rec) {
-			delete(b.awaited, ids[i])
 			err = b.tx.Forget(ids[i])
 		}
 	}

@@ -36,7 +36,7 @@ func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
 	voter := textlessVoter{Machine: r.Machine}
 	f := New(path, memory.Options{Log: slog.New(slog.DiscardHandler)}, voter, func() Texts { return voter })
 
-	x, err := f.catchUp(t.Context(), 1, allows(nil, nil))
+	x, err := f.catchUp(t.Context(), 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func (f *Follower) Search(ctx context.Context, size int64, a *fsm.Agent, q wire.
 	soon, cancel := context.WithTimeout(ctx, searchPatience)
 	defer cancel()
 
-	x, err := f.catchUp(soon, size, allowed)
+	x, err := f.catchUp(soon, size)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return f.searchBehind(ctx, allowed, q)
 	}
@@ -67,7 +67,7 @@ func (f *Follower) listOwned(
 	ctx context.Context, size int64, agent *fsm.Agent, q wire.MemoryQuery,
 ) (wire.MemoryList, error) {
 	mayRead := allows(agent, q.Scopes)
-	index, err := f.catchUp(ctx, size, mayRead)
+	index, err := f.catchUp(ctx, size)
 	if err != nil || index == nil {
 		return wire.MemoryList{Memories: shown()}, err
 	}
@@ -89,7 +89,7 @@ func (f *Follower) listOwned(
 // Only readers see the memories of a revoked agent.
 func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix string) (*wire.MemoryHistory, error) {
 	allowed := allows(a, nil)
-	x, err := f.catchUp(ctx, size, allowed)
+	x, err := f.catchUp(ctx, size)
 	if err != nil || x == nil {
 		return nil, cmp.Or(err, memory.ErrNotFound)
 	}

@@ -10,10 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"os"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,9 +26,7 @@ const (
 	entriesAtATime = 500                    // in one transaction
 	followPause    = 200 * time.Millisecond // so that a transaction has many entries when the ledger is busy
 	retryAfter     = time.Second
-	// A text is replicated after its proof. For this long, a read that could find the memory waits for the text.
-	textGrace = 2 * time.Second
-	textPoll  = 5 * time.Millisecond
+	ledgerPoll     = 5 * time.Millisecond // while a read waits for entries
 )
 
 // ErrNoVoter is the error of a read on a node that has no texts.
@@ -63,14 +59,7 @@ type Follower struct {
 	index      *memory.Index // nil until the region has a memory
 	generation string
 	first      int64 // no entry before it has a memory
-	arrived    int64 // texts may have arrived for the entries from this one on
-	awaited    map[string]awaited
-}
-
-// awaited is a memory whose text is probably on its way.
-type awaited struct {
-	key   string
-	until time.Time
+	arrived    int64 // a Raft snapshot may have brought missing texts for the entries from this one on
 }
 
 // New returns a follower for the index in a file. texts returns nil while the node is no voter. The options need a log.
@@ -81,7 +70,6 @@ func New(path string, options memory.Options, ledger Ledger, texts func() Texts)
 		ledger:  ledger,
 		texts:   texts,
 		turn:    make(chan struct{}, 1),
-		awaited: map[string]awaited{},
 	}
 }
 
@@ -89,7 +77,7 @@ func New(path string, options memory.Options, ledger Ledger, texts func() Texts)
 func (f *Follower) Run(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
 		grown := f.ledger.Changed()
-		if _, err := f.catchUp(ctx, 0, nil); err != nil && !errors.Is(err, ErrNoVoter) {
+		if _, err := f.catchUp(ctx, 0); err != nil && !errors.Is(err, ErrNoVoter) {
 			if ctx.Err() == nil && !errors.Is(err, fsm.ErrNoState) && err.Error() != last {
 				last = err.Error()
 				f.options.Log.Warn("the index of memories is behind the ledger", "error", err)
@@ -112,9 +100,7 @@ func (f *Follower) Run(ctx context.Context) {
 }
 
 // catchUp returns the index when it has size entries (0: the present ledger), or nil if there is no memory.
-// It also waits for new texts in the scopes that allowed accepts, but not for those that are announced meanwhile.
-func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key string) bool) (*memory.Index, error) {
-	var patience time.Time
+func (f *Follower) catchUp(ctx context.Context, size int64) (*memory.Index, error) {
 	for {
 		select {
 		case f.turn <- struct{}{}:
@@ -122,24 +108,17 @@ func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key str
 			return nil, ctx.Err()
 		}
 		has, more, err := f.step(ctx)
-		maps.DeleteFunc(f.awaited, func(_ string, a awaited) bool { return time.Now().After(a.until) })
-		wait := allowed != nil && slices.ContainsFunc(slices.Collect(maps.Values(f.awaited)), func(a awaited) bool {
-			return allowed(a.key)
-		})
 		x := f.index
 		<-f.turn
-		if wait && patience.IsZero() {
-			patience = time.Now().Add(textGrace)
-		}
 
 		// A read needs only its own view. If it waited for later entries too, a busy ledger could hold it forever.
 		readsOn := more && (size == 0 || has < size)
 		switch {
 		case errors.Is(err, memory.ErrRestarted), err == nil && readsOn:
-		case err != nil, has >= size && (!wait || time.Now().After(patience)):
+		case err != nil, has >= size:
 			return x, err
 		default:
-			_ = periodic.Sleep(ctx, textPoll)
+			_ = periodic.Sleep(ctx, ledgerPoll)
 		}
 	}
 }

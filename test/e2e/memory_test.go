@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -96,20 +97,6 @@ func (r *memoryRegion) expect(who client.Sender, query string, want ...string) {
 	}
 }
 
-// awaitTexts waits until every voter has the text of a memory. A read waits for it only for some seconds.
-func (r *memoryRegion) awaitTexts(id string) string {
-	r.t.Helper()
-	for _, voter := range r.Voters {
-		Await(r.t, "wait for the text", func(ctx context.Context) error {
-			if m, err := voter.Client().Memory(ctx, id[:12], r.ada.Key); err != nil || m.Text == "" {
-				return errors.Join(err, fmt.Errorf("%s has %+v", voter.Name, m))
-			}
-			return nil
-		})
-	}
-	return id
-}
-
 // share stores a memory for a team, which must wait for an approval.
 func (r *memoryRegion) share(text string) string {
 	r.t.Helper()
@@ -126,8 +113,11 @@ func (r *memoryRegion) share(text string) string {
 		r.t.Fatal("the second attempt needs no approval")
 	}
 
+	// Staged copies last until the next snapshot. The caller checks that forgetting removes them too.
+	isStaged := func(path string) bool { return filepath.Base(filepath.Dir(path)) == "staged" }
 	for _, voter := range r.Voters {
-		if paths, _ := filesWithWords(voter.Home, text); len(paths) > 0 {
+		paths, _ := filesWithWords(voter.Home, text)
+		if paths = slices.DeleteFunc(paths, isStaged); len(paths) > 0 {
 			r.t.Fatalf("the text of a refused memory is in %v", paths)
 		}
 	}
@@ -136,7 +126,7 @@ func (r *memoryRegion) share(text string) string {
 	if receipt, err := r.all.Approve(r.t.Context(), asks.Grant, r.approver); err != nil || !receipt.Accepted() {
 		r.t.Fatalf("approve: %+v, %v", receipt, err)
 	}
-	return r.awaitTexts(r.remember(asks.Note).ID)
+	return r.remember(asks.Note).ID
 }
 
 func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
@@ -151,12 +141,12 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	if _, err := r.all.Remember(ctx, client.Note{Scope: "person", Text: "a", Sources: []string{token}}, r.ada); err == nil {
 		t.Error("a token passed for a source") // and no file may have it at the end
 	}
-	first := r.awaitTexts(r.remember(note).ID)
+	first := r.remember(note).ID
 	if again := r.remember(note); again.ID != first || !again.Known || !again.Masked {
 		t.Errorf("the same text again gives %+v, want the known memory %s, masked", again, first)
 	}
 	r.expect(r.ada, "databases", first)
-	second := r.awaitTexts(r.remember(client.Note{Scope: "person", Text: "The staging database is wkxqjz", Replaces: first}).ID)
+	second := r.remember(client.Note{Scope: "person", Text: "The staging database is wkxqjz", Replaces: first}).ID
 	r.expect(r.ada, "databases", second)
 	shared := r.share("Deploy with jxzqvw")
 	r.expect(r.bob, "", shared)
@@ -164,7 +154,6 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	if len(kept.Similar) != 1 || kept.Similar[0].ID != second {
 		t.Errorf("the similar memories are %+v, want %s", kept.Similar, second)
 	}
-	r.awaitTexts(kept.ID)
 	if _, err := r.all.Remember(ctx, client.Note{Scope: "person", Text: strings.Repeat("a ", wire.MemoryBytesMax/2) + "a"}, r.ada); err == nil {
 		t.Error("a text above the limit was stored")
 	}

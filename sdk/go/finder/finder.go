@@ -119,7 +119,7 @@ func (f *Finder) newestReport(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	// A text is stored just after its entry. If it comes late, the result changes again, and so causes another round.
+	// The number of texts is part of the result, so that erasing the report causes another round.
 	entry := &page.Entries[0]
 	if entry.Sent == nil {
 		return "", ErrNoReader
