@@ -2,6 +2,7 @@ package region
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -72,6 +73,32 @@ func TestAttachmentsSurviveAPowerFailure(t *testing.T) {
 		noError(t, c.prepare(leader).Start(t.Context()))
 		c.wantAttachment(leader, receipt.Index, "a reason")
 	}
+}
+
+func TestARecoveryKeepsStagedAttachments(t *testing.T) {
+	check.E2E(t)
+
+	c := newReal(t, longLog)
+	survivor := c.leader()
+	receipt := c.submitWith(survivor, c.fed.Agent("agent-1", 0), "s", "a reason")
+	for _, n := range append([]*realNode{survivor}, c.nodes...) {
+		noError(t, n.current().Close())
+	}
+	loseUnsynced(t, survivor)
+
+	copyState := func(from, to string) error { return os.CopyFS(to, os.DirFS(from)) }
+	recovery, err := OpenRecovery(survivor.home, survivor.id, copyState, slog.New(slog.DiscardHandler))
+	noError(t, err)
+	state, err := openReal(recovery.Dir)
+	noError(t, err)
+	noError(t, recovery.Replay(state))
+
+	_, err = state.Apply([]fsm.Command{{Index: recovery.Index, Term: recovery.Term, Data: fsm.EncodeSeal()}})
+	noError(t, errors.Join(err, state.Sync(), state.Close()))
+	noError(t, errors.Join(recovery.Install(recovery.Index), recovery.Close()))
+
+	noError(t, c.prepare(survivor).Start(t.Context()))
+	c.wantAttachment(survivor, receipt.Index, "a reason")
 }
 
 func TestALaggingVoterGetsReleasedAttachments(t *testing.T) {

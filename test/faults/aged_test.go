@@ -168,7 +168,7 @@ func (n agedNode) record(ctx context.Context, proofs [][]byte, out io.Writer) er
 			if !receipt.HasEntry {
 				return fmt.Errorf("a proof was refused: %+v", results[i])
 			}
-			err = json.NewEncoder(out).Encode(Acked{base64.StdEncoding.EncodeToString(proofs[i]), receipt.Index})
+			err = json.NewEncoder(out).Encode(Acked{Proof: base64.StdEncoding.EncodeToString(proofs[i]), Index: receipt.Index})
 		}
 		return err
 	})

@@ -33,6 +33,8 @@ var orders = []struct{ what, step, files string }{
 	// The added voter is left out, because it may receive an attachment at the same time.
 	{"recording an erasure as done", `^rename\w* (.*/(?:a-1|backups/a)/texts)/erased$`, "$1/0*"},
 	{"deleting overwritten attachments", `^unlinkat (.*/state/texts-[\d-]+)$`, "$1"},
+	{"deleting staged attachments", `^unlinkat (.*/texts/staged/[\d-]+)$`, "$1"},
+	{"overwriting staged attachments", `^pwrite64 (.*)/texts/staged/\d+-[\d-]+$`, "$1/snapshots/pointer"},
 	{"opening a read replica's store", `^openat (.*/follow)/LOCK$`, "$1"},
 	{"deleting a segment that was packed", `^unlinkat (.*/series-[^/]*)$`, "$1.packed"},
 	{"switching Pebble's manifest", `^openat (.*/(?:state|follow))/marker\.manifest\.\d+\.(.*)$`, "$1/$2"},

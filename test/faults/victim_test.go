@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -19,8 +20,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
@@ -40,6 +44,9 @@ func Prepare(dir string) error { return fsmtest.New(1, 1).WriteHome(dir, "a", 0)
 type Acked struct {
 	Proof string `json:"proof"` // canonical form, base64
 	Index int64  `json:"index"` // of its entry
+
+	Attachment string `json:"attachment,omitempty"` // that the voter must keep
+	Erases     string `json:"erases,omitempty"`     // an attachment that must leave the disk
 }
 
 func config(home string) node.Config {
@@ -115,16 +122,45 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 		"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
 		"public_key": fmt.Sprintf("%x", key[:]), "owner": "acme",
 	}, "", fresh)}
-	for len(proofs) < victimProofs {
-		proofs = append(proofs, agent.Sign("session.open", map[string]any{"region": "a", "session": uuid.NewString()}, "", fresh))
-	}
-
-	for _, p := range proofs {
-		r, err := submit(ctx, n, p.Canonical())
+	attachments := make([]detached.Text, victimProofs) // of each proof; the first and the last have none
+	for len(proofs) < victimProofs-1 {
+		text := detached.Text{Text: "attachment-" + uuid.NewString()}
+		digest, err := text.Digest()
 		if err != nil {
 			return err
 		}
-		if err := out.Encode(Acked{base64.StdEncoding.EncodeToString(p.Canonical()), r.Index}); err != nil {
+
+		attachments[len(proofs)] = text
+		data := map[string]any{"region": "a", "session": uuid.NewString(), "reason": digest.Fields()}
+		proofs = append(proofs, agent.Sign("session.open", data, "", fresh))
+	}
+
+	erased := attachments[victimProofs-2]
+	erasure := map[string]any{"region": "a", "texts": []any{fmt.Sprintf("%x", erased.Sum())}}
+	proofs = append(proofs, operator.Sign("text.erase", erasure, "", fresh))
+
+	for i, p := range proofs {
+		acked := Acked{Proof: base64.StdEncoding.EncodeToString(p.Canonical())}
+		submission := p.Canonical()
+		if attachments[i].Text != "" {
+			submission = detached.Join(submission, attachments[i:i+1])
+		}
+
+		// The erased attachment may be gone even if the erasure is never acknowledged.
+		if attachments[i] != erased {
+			acked.Attachment = attachments[i].Text
+		}
+		if i == victimProofs-1 {
+			acked.Erases = erased.Text
+		}
+
+		r, err := submit(ctx, n, submission)
+		if err != nil {
+			return err
+		}
+
+		acked.Index = r.Index
+		if err := out.Encode(acked); err != nil {
 			return err
 		}
 	}
@@ -167,7 +203,10 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 		}
 	}
 
-	if err := n.Close(); err != nil {
+	if err := errors.Join(awaitErasures(ctx, home, acked), n.Close()); err != nil {
+		return err
+	}
+	if err := checkAttachments(home, acked); err != nil {
 		return err
 	}
 
@@ -177,6 +216,58 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 	}
 	if report.Entries < int64(len(acked)) {
 		return fmt.Errorf("%d entries, and %d proofs were acknowledged", report.Entries, len(acked))
+	}
+	return nil
+}
+
+// awaitErasures waits until no file of a running voter has an erased attachment.
+func awaitErasures(ctx context.Context, home string, acked []Acked) error {
+	ctx, cancel := context.WithTimeout(ctx, victimReady)
+	defer cancel()
+
+	for _, a := range acked {
+		for a.Erases != "" && isOnDisk(home, a.Erases) {
+			if periodic.Sleep(ctx, 20*time.Millisecond) != nil {
+				return fmt.Errorf("the erased %s is still on the disk", a.Erases)
+			}
+		}
+	}
+	return nil
+}
+
+// isOnDisk reports whether a file below dir may have a text. That includes a file that was renamed during the search.
+func isOnDisk(dir, text string) (found bool) {
+	err := filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
+		if err != nil || !file.Type().IsRegular() {
+			return err
+		}
+
+		content, err := os.ReadFile(path)
+		found = found || bytes.Contains(content, []byte(text))
+		return err
+	})
+	return found || err != nil
+}
+
+// checkAttachments checks that a stopped voter has each acknowledged attachment exactly once.
+func checkAttachments(home string, acked []Acked) error {
+	stored, err := textstore.NewReader(filepath.Join(home, "texts"), nil)
+	if err != nil {
+		return err
+	}
+
+	for _, a := range acked {
+		if a.Attachment == "" {
+			continue
+		}
+
+		found, _, err := stored.From(a.Index, a.Index, 1)
+		if err != nil {
+			return err
+		}
+		if len(found) != 1 || found[0].Text.Text != a.Attachment {
+			return fmt.Errorf("entry %d has the attachments %v, want only %s", a.Index, found, a.Attachment)
+		}
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -67,6 +68,7 @@ func (w workload) runNewRegion() {
 	session := r.openSession()
 	r.awaitRaftSnapshot()
 	markStored("a Raft snapshot", founder+"/state", session)
+	markStored("a Raft snapshot", founder+"/texts", session) // only the stored attachment names its session
 
 	r.erase(session)
 	r.addVoter()
@@ -94,7 +96,7 @@ func (w workload) startNode(name string, join ...string) *node.Node {
 // openSession submits a proof with an attachment.
 func (r newRegion) openSession() (session string) {
 	session = "session-" + uuid.NewString()
-	attachment := "attachment-" + uuid.NewString()
+	attachment := attachmentOf(session)
 	data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": attachment})
 	must(r.t, err)
 
@@ -107,6 +109,8 @@ func (r newRegion) openSession() (session string) {
 	markStored("a receipt", founder+"/texts", attachment)
 	return session
 }
+
+func attachmentOf(session string) string { return strings.Replace(session, "session", "attachment", 1) }
 
 func (r newRegion) accepted(receipt *client.Receipt, err error) {
 	r.t.Helper()
@@ -139,6 +143,7 @@ func (r newRegion) erase(session string) {
 		_, err := os.Stat(r.path(founder + "/texts/erased"))
 		return err == nil
 	})
+	markStored("an erasure", founder+"/state", action.TextErase)
 
 	r.backUp(r.voter, "backups/a")
 	markDurable("a backup with an erasure", "backups")
@@ -161,7 +166,9 @@ func (r newRegion) addVoter() {
 	must(r.t, operator.Await(ctx, change))
 
 	// A majority of two includes both.
-	markStored("a receipt of two voters", "second/home/raft/wal", r.openSession())
+	session := r.openSession()
+	markStored("a receipt of two voters", "second/home/raft/wal", session)
+	markStored("a receipt of two voters", "second/home/texts", attachmentOf(session))
 	must(r.t, second.Close())
 	markDurable("stopping an added voter", "second")
 }
