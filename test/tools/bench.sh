@@ -32,6 +32,9 @@ micro) ## The benchmarks of the packages; BENCH=Verify BENCH_PACKAGES=./pci sele
 		echo "bench: benchstat could not be built here; the raw numbers are in bin/bench.txt" >&2
 	fi
 	;;
+stages) ## The CPU time of each stage of a transition, without a network and Raft; FLAGS=-h lists what can be set
+	"$GO" run ./test/stages "$@"
+	;;
 etcd) ## A region of processes beside an etcd of processes; FLAGS=-h lists what can be set
 	region --json bin/bench.json --plot bin/bench.svg "$@"
 	;;
