@@ -37,7 +37,7 @@ type Command struct {
 	Index uint64 // Raft index
 	Term  uint64
 	Data  []byte // version byte, then a command in CBOR; it must not change, because envelopes refer to it
-	// Decoded has the proofs in Data if this node proposed them, and decoded them for that. Otherwise it is nil.
+	// Decoded has the proofs in Data if this node has decoded them already. Otherwise it is nil.
 	Decoded []*pci.Envelope
 }
 
@@ -48,6 +48,28 @@ func (c *Command) proof(i int, canonical []byte) (*pci.Envelope, error) {
 		return c.Decoded[i], nil
 	}
 	return pci.DecodeShared(canonical)
+}
+
+// DecodeProofs decodes a command's proofs for [Command.Decoded]. It returns nil if anything is invalid, which
+// [Machine.Apply] then reports.
+func DecodeProofs(data []byte) []*pci.Envelope {
+	enc, err := newEncoding()
+	if err != nil {
+		return nil
+	}
+
+	cmd, err := enc.decodeCommand(data)
+	if err != nil {
+		return nil
+	}
+
+	proofs := make([]*pci.Envelope, len(cmd.Proofs))
+	for i, canonical := range cmd.Proofs {
+		if proofs[i], err = pci.DecodeShared(canonical); err != nil {
+			return nil
+		}
+	}
+	return proofs
 }
 
 type command struct {

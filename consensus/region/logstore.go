@@ -116,6 +116,8 @@ type logStore struct {
 	trailing, trailingBytes uint64
 	// stored is called after Raft entries were stored. commands reports whether one of them is a command.
 	stored func(commands bool)
+	// storing is called before Raft entries are written. It must not block.
+	storing func(logs []*raft.Log)
 
 	voteTerm uint64 // term of the vote that Raft is writing
 
@@ -133,6 +135,7 @@ func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool
 		cache:         cache,
 		leading:       leading,
 		stored:        stored,
+		storing:       func([]*raft.Log) {},
 		needed:        func() uint64 { return 0 },
 		spare:         func() uint64 { return 0 },
 		cutEarly:      func(uint64) {},
@@ -177,6 +180,7 @@ func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Lo
 
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	l.keep.Store(0)
+	l.storing(logs)
 	if err := l.cache.StoreLogs(logs); err != nil {
 		return errors.Join(err, l.awaitAll()) // the cache keeps only the text of the error
 	}

@@ -106,6 +106,7 @@ func New(cfg Config) (*Region, error) {
 		snapshots:       region.snapshots,
 		align:           func(p *pointer) error { return region.logs.installed(p) },
 		limit:           applyLimit,
+		decoder:         newDecoder(),
 		fail:            region.fail,
 		failed:          region.Failed,
 		onConfiguration: region.onConfiguration,
@@ -195,6 +196,7 @@ func (r *Region) openHome() error {
 	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
 	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
+	r.logs.storing = r.replica.decodeAhead
 	r.logs.needed = r.needed
 	r.logs.spare = r.diskSpace.spareBytes
 	r.logs.cutEarly = r.logCutEarly
@@ -258,6 +260,7 @@ func (r *Region) startRaft() error {
 	}
 	r.workers.Go(r.followLeadership)
 	r.workers.Go(r.maintain)
+	r.workers.Go(func() { r.replica.decoder.run(r.closing) })
 	return nil
 }
 

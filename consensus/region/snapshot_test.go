@@ -615,6 +615,7 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	opened := make(chan struct{})
 	first := true
 	r := &replica{
+		decoder:         newDecoder(),
 		syncTexts:       func() error { return nil },
 		snapshots:       l.snaps,
 		onOpened:        func(StateMachine) error { return nil },

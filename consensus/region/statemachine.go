@@ -66,9 +66,9 @@ type replica struct {
 	state StateMachine // nil while it is being replaced and after it is closed
 
 	// decoded has the decoded proofs of commands that this node has proposed and not applied yet. The key is the
-	// address of the command's first byte. Commands from the log or from another leader have other addresses, so the
-	// state machine decodes them.
+	// address of the command's first byte. Commands from the log or from another leader have other addresses.
 	decoded sync.Map // *byte to *proposal
+	decoder *decoder // for the commands of other leaders
 
 	index atomic.Uint64 // last command applied
 	size  atomic.Int64  // entries of the ledger
@@ -125,11 +125,20 @@ func (r *replica) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
-// decodedOf returns the decoded proofs of a command that this node proposed, or nil.
-func (r *replica) decodedOf(command []byte) []*pci.Envelope {
-	p := r.proposed(command)
+// decodeAhead begins to decode the stored commands that another node has proposed.
+func (r *replica) decodeAhead(logs []*raft.Log) {
+	for _, log := range logs {
+		if r.proposed(log.Data) == nil {
+			r.decoder.offer(log, r.index.Load())
+		}
+	}
+}
+
+// decodedOf returns the decoded proofs of a command, or nil.
+func (r *replica) decodedOf(log *raft.Log) []*pci.Envelope {
+	p := r.proposed(log.Data)
 	if p == nil {
-		return nil
+		return r.decoder.take(log.Index)
 	}
 	p.applied.Store(time.Now().UnixNano())
 	return p.decoded
@@ -196,7 +205,7 @@ func (r *replica) applyOrStop(logs []*raft.Log) ([]fsm.Result, error) {
 func (r *replica) applyWithTexts(logs []*raft.Log) ([]fsm.Result, error) {
 	commands := make([]fsm.Command, len(logs))
 	for i, log := range logs {
-		commands[i] = fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.decodedOf(log.Data)}
+		commands[i] = fsm.Command{Index: log.Index, Term: log.Term, Data: log.Data, Decoded: r.decodedOf(log)}
 	}
 
 	results, err := r.state.Apply(commands)

@@ -1,0 +1,74 @@
+package region
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+)
+
+const (
+	decodeAheadMax      = 32       // commands whose decoded proofs wait in memory
+	decodeAheadBytesMin = 16 << 10 // a smaller command is not worth waking another goroutine
+)
+
+// decoder decodes the proofs of received commands while Raft commits them, so that the apply goroutine need not.
+// It cannot change a result, because the state machine compares each proof with the bytes of its command.
+type decoder struct {
+	slots [decodeAheadMax]atomic.Pointer[decoding] // by Raft index
+	queue chan *decoding
+}
+
+type decoding struct {
+	index  uint64
+	proofs func() []*pci.Envelope // the first caller does the work
+}
+
+func newDecoder() *decoder { return &decoder{queue: make(chan *decoding, decodeAheadMax)} }
+
+// offer queues a stored Raft entry. It never blocks. applied is the index of the last applied command.
+func (d *decoder) offer(log *raft.Log, applied uint64) {
+	if log.Type != raft.LogCommand || len(log.Data) < decodeAheadBytesMin {
+		return
+	}
+
+	// When the state machine is far behind, replacing an earlier command would decode that one twice.
+	slot := &d.slots[log.Index%decodeAheadMax]
+	if earlier := slot.Load(); earlier != nil && applied < earlier.index && earlier.index < log.Index {
+		return
+	}
+
+	next := &decoding{log.Index, sync.OnceValue(func() []*pci.Envelope { return fsm.DecodeProofs(log.Data) })}
+	slot.Store(next)
+	select {
+	case d.queue <- next:
+	default:
+	}
+}
+
+// run decodes the queued commands until stop is closed.
+func (d *decoder) run(stop <-chan struct{}) {
+	for {
+		select {
+		case next := <-d.queue:
+			next.proofs()
+		case <-stop:
+			return
+		}
+	}
+}
+
+// take returns and forgets the proofs of a command. It returns nil if the command has no slot.
+func (d *decoder) take(index uint64) []*pci.Envelope {
+	slot := &d.slots[index%decodeAheadMax]
+	found := slot.Load()
+	if found == nil || found.index != index {
+		return nil
+	}
+
+	slot.CompareAndSwap(found, nil)
+	return found.proofs()
+}

@@ -1,0 +1,71 @@
+package region
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fsmtest"
+)
+
+// largeBatch returns enough proofs of an agent to be decoded ahead.
+func largeBatch(agent string) (proofs [][]byte) {
+	sender := fsmtest.New(1, 1).Agent(agent, 1)
+	proof := sender.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical()
+	for range decodeAheadBytesMin/len(proof) + 1 {
+		proofs = append(proofs, proof)
+	}
+	return proofs
+}
+
+func TestFollowersDecodeBeforeTheyApply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		defer c.stop()
+
+		leader := c.leader(10 * time.Second)
+		_, err := propose(t.Context(), leader.current(), largeBatch("ada")...)
+		noError(t, err)
+		c.agree(5 * time.Second)
+
+		for _, n := range c.nodes {
+			if got := n.fake().ready; n != leader && got != 1 {
+				t.Errorf("%s applied %d decoded commands, want 1", n.id, got)
+			}
+		}
+	})
+}
+
+func TestTheDecoderKeepsTheNextCommands(t *testing.T) {
+	d := newDecoder()
+	command := fsm.EncodeProofs(1, largeBatch("ada"))
+	for index := range uint64(decodeAheadMax + 1) {
+		d.offer(&raft.Log{Index: index + 1, Data: command}, 0)
+	}
+
+	if d.take(decodeAheadMax+1) != nil {
+		t.Error("a command beyond the limit was decoded")
+	}
+	if d.take(1) == nil || d.take(decodeAheadMax) == nil {
+		t.Error("a command within the limit was not decoded")
+	}
+	if d.take(1) != nil {
+		t.Error("an applied command is still in memory")
+	}
+
+	d.offer(&raft.Log{Index: 2, Data: fsm.EncodeProofs(1, largeBatch("bob"))}, 1)
+	if got := d.take(2); got == nil || got[0].Sender.AgentID != "bob" {
+		t.Error("the command of a new leader did not replace the old one")
+	}
+
+	// A snapshot has covered command 3, so nobody takes it.
+	d.offer(&raft.Log{Index: decodeAheadMax + 3, Data: command}, 3)
+	if d.take(decodeAheadMax+3) == nil {
+		t.Error("a skipped command blocks its slot")
+	}
+}
