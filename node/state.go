@@ -42,7 +42,11 @@ type readableMachine interface {
 
 // open opens a voter's state and makes it the current one.
 func (s *state) open(dir string) (*sharedMachine, error) {
-	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(pebblestore.BusyMemTableBytes))
+	// A receipt relies on Raft's log, so the apply goroutine need not wait for the store.
+	options := s.storeOptions(pebblestore.BusyMemTableBytes)
+	options.WriteBehind = true
+
+	st, err := s.node.cfg.Env.OpenStore(dir, options)
 	if err != nil {
 		return nil, err
 	}

@@ -50,7 +50,7 @@ type session struct {
 
 // openLeader creates a region with open sessions in an empty directory.
 func openLeader(ctx context.Context, dir string) (*leader, error) {
-	storeOptions := pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)}
+	storeOptions := pebblestore.Options{Series: fsm.Series(), WriteBehind: true, Logger: slog.New(slog.DiscardHandler)}
 	store, err := pebblestore.Open(filepath.Join(dir, "state"), storeOptions)
 	if err != nil {
 		return nil, err
@@ -181,6 +181,9 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 		receipts, err = l.apply(command, proofs)
 		return err
 	})
+
+	// A view waits for the goroutine that writes the store.
+	costs.run("write", func() error { return fsm.WithView(l.machine, func(*fsm.View) error { return nil }) })
 
 	for i := range receipts {
 		costs.err = cmp.Or(costs.err, workload.CheckGated(&receipts[i].Details))

@@ -11,3 +11,6 @@ func (o Options) WithLog() Options { o.test.withLog = true; return o }
 // WithoutSync does not sync the files of series before Pebble writes a table. After a crash, the table may then refer
 // to lost records.
 func (o Options) WithoutSync() Options { o.test.withoutSync = true; return o }
+
+// Limits of a commit that is written behind.
+const BehindWritesMin, BehindBytesMax = behindWritesMin, behindBytesMax

@@ -99,6 +99,9 @@ type Options struct {
 	Series []store.Series
 	// ReadOnly opens an existing store without changing the disk. Commit and Sync then fail.
 	ReadOnly bool
+	// WriteBehind lets a large Commit return once it is checked and copied, and writes it on another goroutine. Later
+	// reads still see it. If the write fails, the store fails.
+	WriteBehind bool
 	// NoPacking leaves new files plain. It is for measuring what is written, and what packing costs.
 	NoPacking bool
 	// FS is the file system. If it is nil, the store uses the operating system's and logs warnings about slow disks.
@@ -185,8 +188,11 @@ type Store struct {
 	readOnly   bool
 	flushBytes int64
 
+	writeBehind bool
+	pending     *pendingCommit
+
 	extents   atomic.Pointer[extents] // after the last commit
-	appending sync.Mutex              // held by Commit
+	appending sync.Mutex              // held until a commit is written
 	unflushed int64                   // guarded by appending; bytes appended since Commit last started a flush
 	// flushed is guarded by appending; closed at the end of that flush; nil before the first one.
 	flushed    <-chan struct{}
@@ -230,6 +236,9 @@ func Open(dir string, opts Options) (*Store, error) {
 		series:     newAllSeries(fs, dir, h, opts.Series, opts.test.segmentBytes),
 		readOnly:   opts.ReadOnly,
 		flushBytes: cmp.Or(opts.test.segmentBytes, flushBytes),
+
+		writeBehind: opts.WriteBehind,
+		pending:     newPendingCommit(),
 	}
 	s.tidier = newTidier(s.series, &opts, &s.extents)
 
@@ -336,6 +345,10 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 	}
 	defer s.leave()
 
+	if value, err := s.pending.get(key); !errors.Is(err, errNotPending) {
+		return value, err
+	}
+
 	at := store.FindSeries(s.series.list, key)
 	if at < 0 {
 		return s.finder.get(s.db, key)
@@ -358,7 +371,7 @@ func (s *Store) Get(key []byte) ([]byte, error) {
 }
 
 // Commit implements store.Store.
-func (s *Store) Commit(writes []store.Write) (err error) {
+func (s *Store) Commit(writes []store.Write) error {
 	if err := store.CheckWrites(writes); err != nil {
 		return err
 	}
@@ -375,14 +388,31 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 	}
 
 	s.appending.Lock()
-	defer s.appending.Unlock()
 
-	before := *s.extents.Load()
-	spans := before.spans()
-	if err := store.CheckAppends(s.series.list, spans, writes); err != nil {
+	// The commit that this one has waited for may have failed.
+	spans := s.extents.Load().spans()
+	if err := cmp.Or(s.health.err(), store.CheckAppends(s.series.list, spans, writes)); err != nil {
+		s.appending.Unlock()
 		return err
 	}
 
+	if !s.writeBehind || !suitsWriteBehind(writes) {
+		defer s.appending.Unlock()
+		return s.write(spans, writes)
+	}
+
+	// The goroutine takes over the lock, so the next commit, sync or checkpoint waits for it.
+	copied := s.pending.begin(writes)
+	go func() {
+		defer s.appending.Unlock()
+		s.pending.end(s.write(spans, copied))
+	}()
+	return nil
+}
+
+// write writes a checked commit, after which the series have the given spans. The caller holds appending.
+func (s *Store) write(spans []store.Span, writes []store.Write) error {
+	before := *s.extents.Load()
 	after, appended, err := s.series.append(before, spans, writes)
 	if err != nil {
 		return s.settle("appending to series", err)
@@ -526,6 +556,7 @@ func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) e
 
 // Snapshot implements store.Store.
 func (s *Store) Snapshot() (store.Snapshot, error) {
+	s.pending.await()
 	if err := s.enter(); err != nil {
 		return nil, err
 	}
@@ -590,6 +621,7 @@ func (s *Store) Close() error {
 		return fmt.Errorf("closing the store: %w (%d)", store.ErrInUse, n)
 	}
 
+	s.pending.await()
 	s.closed = true
 	if s.flushTimer != nil {
 		s.flushTimer.Stop()
