@@ -261,17 +261,23 @@ func (h *handover) hasSoundReport(complete int) bool {
 	// In a late handover, as many regions may be Byzantine as the new document tolerates.
 	faults := federation.FaultsTolerated(len(h.doc.Regions))
 
-	// A replacement retires keys too. Its region counts as Byzantine in the previous version only, but the keys of
-	// successive replacements add up in earlier ones.
 	joins := len(h.doc.Regions) > len(h.before.Regions)
 	retiresKeys := h.doc.KeysSince() == h.doc.Version && !joins
 	if !retiresKeys {
 		return complete > faults
 	}
 
-	// Retired keys may leak once a quorum has adopted the document. The other f honest regions can then finish the
-	// previous handover with a forged report, and call their own complete.
-	return complete > 2*faults
+	// A region that is replaced or readmitted counts as one of the faults, and does not report.
+	liars := faults
+	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
+	if slices.ContainsFunc(h.doc.Regions, isNew) {
+		liars = max(0, faults-1)
+	}
+
+	// Retired keys may leak once a quorum has adopted the document, and add up with those of earlier changes. The other
+	// f honest regions can then finish the previous handover with forged reports, and call their own complete.
+	deceived := faults
+	return complete > liars+deceived
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.

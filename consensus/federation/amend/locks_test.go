@@ -81,7 +81,7 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 		needed int
 	}{
 		{"the same keys", fsmtest.Stricter, 2},
-		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 3},
+		{"a replaced region", func(d *federation.Document) { d.Regions[4].Generation = d.Version }, 2},
 		{"a removed region", func(d *federation.Document) { d.RemoveRegion("e") }, 3},
 		{"new keys", func(d *federation.Document) { d.SetKeys(&d.Regions[0], key, key) }, 3},
 	} {
@@ -256,5 +256,18 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	kept := federation.Kept{Entries: ancient.Size, Root: ancient.Root}
 	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, fsm.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
+	}
+}
+
+func TestAReplacementNeeds2fCompleteReports(t *testing.T) {
+	for regions, needed := range map[int]int{3: 1, 4: 2, 7: 4, 10: 6} {
+		before := &federation.Document{Version: 1, Regions: make([]federation.Region, regions)}
+		next := &federation.Document{Version: 2, Regions: make([]federation.Region, regions)}
+		next.Regions[0].Generation = next.Version
+
+		h := &handover{before: before, doc: next, reporters: make([]string, regions-1)}
+		if h.hasSoundReport(needed-1) || !h.hasSoundReport(needed) {
+			t.Errorf("replacing one of %d regions does not need exactly %d complete reports", regions, needed)
+		}
 	}
 }

@@ -35,8 +35,13 @@
 #define LIARS C
 #define ORIGIN_TURNS 2
 #define RETIRES(v) ((v) == 2)
+#define REPLACES_LIAR(v) ((v) == 2)
 
-#elif defined(REPLACE_TWICE) /* B and C are honest until their keys are retired. */
+/*
+ * A replacement beside a Byzantine origin takes seven regions, which are too many to search. So here, B and C do not
+ * count as faults. The rule is the same: the complete reports outnumber the liars that stay plus f.
+ */
+#elif defined(REPLACE_TWICE)
 #define VERSIONS 3
 #define V1 (O|A|B|C)
 #define V2 (O|A|B|D)
@@ -91,6 +96,9 @@
 #endif
 #ifndef RETIRES
 #define RETIRES(v) false /* the version retires the keys of a region other than the origin */
+#endif
+#ifndef REPLACES_LIAR
+#define REPLACES_LIAR(v) false /* the retired keys belong to one of the f Byzantine regions */
 #endif
 #ifndef READMIT
 #define READMIT NEVER
@@ -357,7 +365,7 @@ inline adopt() {
 #elif defined(FEW_COMPLETE)
 #define COMPLETE_NEEDED(v) (FAULTS(SMALLER(v)) + 1)
 #else /* up to f honest regions may have finished the previous handover with reports that retired keys have forged */
-#define COMPLETE_NEEDED(v) ((RETIRES(v) -> 2 : 1) * FAULTS(N(v)) + 1)
+#define COMPLETE_NEEDED(v) ((RETIRES(v) -> 2 : 1) * FAULTS(N(v)) + (REPLACES_LIAR(v) -> 0 : 1))
 #endif
 
 #define REPORTS(v, to) ((HONEST_REPORTS(v, to) | liars) & STAYING(v))
