@@ -70,10 +70,8 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	if eval.change != nil {
 		size += int64(len(eval.change.record))
 	}
-	if eval.env.Payload.Data.Contains(`"sha256":`) { // a search for digests is slow, and most proofs have none
-		for _, d := range detached.In(eval.env.Payload.Data) {
-			size += eval.storedBytes(d)
-		}
+	for _, d := range detached.In(eval.env.Payload.Data) {
+		size += eval.storedBytes(d)
 	}
 
 	if eval.sender.agent.SelfRegistered {

@@ -15,6 +15,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/budget"
@@ -40,61 +41,58 @@ type Digest struct {
 	Entropy float64           // of the text, from 0 to 1, rounded to hundredths; see [budget.Text]
 }
 
+// digestStart begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
+// string, the quote would end that string, and no letter can follow a string.
+const digestStart = `{"entropy":`
+
 // ParseDigest reads a digest. It reports false for any value of another form.
 func ParseDigest(v pci.Value) (d Digest, ok bool) {
-	if v.Kind() != pci.ObjectKind {
-		return d, false
+	rest, ok := strings.CutPrefix(v.Canonical(), digestStart)
+	if !ok {
+		return Digest{}, false
 	}
-	return digestOf(v.AppendFields(make([]pci.Field, 0, 3)))
+	return digestAfterStart(rest)
 }
 
-// digestOf reads a digest from the fields of an object.
-func digestOf(members []pci.Field) (d Digest, ok bool) {
-	if len(members) != 3 {
-		return Digest{}, false
-	}
-	entropy := members[0]
-	length := members[1]
-	sum := members[2]
-	if entropy.Name != "entropy" || length.Name != "length" || sum.Name != "sha256" {
-		return Digest{}, false
-	}
-	if !pci.DecodeHex(d.SHA256[:], sum.Value.String()) {
-		return Digest{}, false
+// In returns the digests in a payload.data, at any depth. It takes linear time.
+func In(data pci.Value) []Digest {
+	_, candidates, ok := strings.Cut(data.Canonical(), digestStart)
+	if !ok {
+		return nil
 	}
 
-	var whole, finite bool
-	d.Length, whole = length.Value.Int64()
-	d.Entropy, finite = entropy.Value.Float64()
-	validLength := whole && d.Length >= 1 && d.Length <= TextBytesMax
-	validEntropy := finite && d.Entropy >= 0 && d.Entropy <= 1
-	if !validLength || !validEntropy {
-		return Digest{}, false
-	}
-	return d, true
-}
-
-// In returns the digests in a payload.data, at any depth.
-func In(data pci.Value) []Digest { return appendDigests(nil, data) }
-
-func appendDigests(found []Digest, v pci.Value) []Digest {
-	isNested := v.Kind() == pci.ObjectKind || v.Kind() == pci.ArrayKind
-	if !isNested || !v.Contains(`sha256"`) { // searching is much cheaper than visiting every field
-		return found
-	}
-
-	members := v.AppendFields(make([]pci.Field, 0, 16))
-	if d, ok := digestOf(members); ok {
-		return append(found, d)
-	}
-
-	for _, m := range members {
-		found = appendDigests(found, m.Value)
-	}
-	for _, e := range v.Elems() {
-		found = appendDigests(found, e)
+	// A digest contains no object, so it ends before the next candidate. Reading no further keeps the time linear.
+	var found []Digest
+	for candidate := range strings.SplitSeq(candidates, digestStart) {
+		if d, ok := digestAfterStart(candidate); ok {
+			found = append(found, d)
+		}
 	}
 	return found
+}
+
+// digestAfterStart reads a digest from the canonical text after [digestStart]. It ignores what follows the digest.
+func digestAfterStart(text string) (digest Digest, ok bool) {
+	// If a separator is missing, no text is left for the last one. If it belongs to another object, then the text
+	// before it is not a number.
+	entropy, text, _ := strings.Cut(text, `,"length":`)
+	length, text, _ := strings.Cut(text, `,"sha256":"`)
+	sum, _, closed := strings.Cut(text, `"}`)
+	if !closed || !pci.DecodeHex(digest.SHA256[:], sum) {
+		return Digest{}, false
+	}
+
+	var err error
+	digest.Length, err = strconv.ParseInt(length, 10, 64)
+	if err != nil || digest.Length < 1 || digest.Length > TextBytesMax {
+		return Digest{}, false
+	}
+
+	digest.Entropy, err = strconv.ParseFloat(entropy, 64)
+	if err != nil || digest.Entropy < 0 || digest.Entropy > 1 {
+		return Digest{}, false
+	}
+	return digest, true
 }
 
 // BytesMax returns the most bytes that the text can have.
@@ -110,7 +108,7 @@ func (d Digest) Fields() map[string]any {
 
 // AppendCanonical appends the same object in canonical form.
 func (d Digest) AppendCanonical(b []byte) []byte {
-	b = pci.AppendFloat(append(b, `{"entropy":`...), d.Entropy)
+	b = pci.AppendFloat(append(b, digestStart...), d.Entropy)
 	b = strconv.AppendInt(append(b, `,"length":`...), d.Length, 10)
 	b = hex.AppendEncode(append(b, `,"sha256":"`...), d.SHA256[:])
 	return append(b, `"}`...)
