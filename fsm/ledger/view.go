@@ -60,7 +60,7 @@ func (v View) Entry(index int64) ([]byte, error) {
 		return entry, err
 	}
 
-	err = v.visitEntries(index, index+1, func(archived []byte) bool {
+	err = v.VisitEntries(index, index+1, func(archived []byte) bool {
 		entry = append([]byte{}, archived...)
 		return true
 	})
@@ -114,7 +114,7 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	}
 
 	total := 0
-	err = v.visitEntries(from, to, func(entry []byte) bool {
+	err = v.VisitEntries(from, to, func(entry []byte) bool {
 		total += len(entry)
 		if len(entries) > 0 && total > bytesMax {
 			return false
@@ -128,8 +128,9 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	return entries, nil
 }
 
-// visitEntries visits the entries from ≤ index < to, in the archive and then in the store, until visit returns false.
-func (v View) visitEntries(from, to int64, visit func(entry []byte) bool) error {
+// VisitEntries visits the entries from ≤ index < to, in the archive and then in the store, until visit returns false.
+// The range must be in the ledger and not empty. The bytes of an entry are only valid during its visit.
+func (v View) VisitEntries(from, to int64, visit func(entry []byte) bool) error {
 	pruned, err := v.newPrunedReader()
 	if err != nil {
 		return err

@@ -91,10 +91,13 @@ type ModelMeta struct {
 
 // ReadCallMeta reads the meta in the payload.data of a step. It never fails: any agent can write meta, so a field of
 // the wrong type counts as missing, and spoils no other field.
-func ReadCallMeta(data pci.Value) CallMeta {
+func ReadCallMeta(data pci.Value) CallMeta { return CallMetaOf(data.At("meta")) }
+
+// CallMetaOf is [ReadCallMeta] for the value of data.meta.
+func CallMetaOf(value pci.Value) CallMeta {
 	const usualFields = 32
 	var meta CallMeta
-	for _, field := range data.At("meta").AppendFields(make([]pci.Field, 0, usualFields)) {
+	for _, field := range value.AppendFields(make([]pci.Field, 0, usualFields)) {
 		if field.Value.Kind() == pci.StringKind {
 			meta.setString(field.Name, field.Value.String())
 		} else {

@@ -34,7 +34,7 @@ func TestOnlyJudgedCallsAreAllowed(t *testing.T) {
 			Effects: []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true}},
 			Result:  text(data, "meta", "result"),
 		}}
-		row.decide(&fsm.Receipt{}, data, c.to)
+		row.decide(&fsm.Receipt{}, &parsedEntry{data: data.Fields(), meta: wire.ReadCallMeta(data)}, c.to)
 		if row.Decision != c.want {
 			t.Errorf("a step to %v with %s is listed as %s, want %s", c.to, c.data, row.Decision, c.want)
 		}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,12 +18,19 @@ import (
 // The tables for all entries of the ledger. They have no texts, so an erasure does not concern them: a search gives
 // indexes, and the caller reads those entries from the ledger.
 //
-// An entry has a row in up to four scopes: that of all entries, of its agent, of its session, and of both. There are
-// few classes, because only known actions make entries. So every combination of filters reads at most one page from
-// each class, however rare its entries are.
+// An entry is in up to four scopes: that of all entries, of its agent, of its session, and of both. There are few
+// classes, because only known actions make entries. So every combination of filters reads at most one page from each
+// class, however rare its entries are.
+//
+// A row has a run: consecutive entries of a scope and a class, from one transaction.
 const entrySchema = `
 CREATE TABLE classes (class INTEGER PRIMARY KEY, action TEXT NOT NULL, gate TEXT NOT NULL, UNIQUE (action, gate));
-CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
+CREATE TABLE entries (
+	scope INTEGER, class INTEGER,
+	entry   INTEGER, -- the last of a run
+	earlier TEXT,    -- how far each of the others is before it, each after a space
+	PRIMARY KEY (scope, class, entry)
+) WITHOUT ROWID;
 -- proofs of five minutes, and the newest entry among them
 CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, newest INTEGER NOT NULL,
 	PRIMARY KEY (slot, gate)) WITHOUT ROWID;
@@ -31,8 +38,13 @@ CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 	active INTEGER NOT NULL, denied INTEGER NOT NULL);
 `
 
+// runEntriesMax is small, because a search may read a run for each entry that it returns.
+const runEntriesMax = 32
+
 // Keys returns an entry with only the fields that the index needs.
-func Keys(entry *fsm.Entry) wire.Entry {
+func Keys(entry *fsm.Entry) wire.Entry { return keysOf(parseEntry(entry)) }
+
+func keysOf(entry *parsedEntry) wire.Entry {
 	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}
 	if entry.AheadMillis != 0 {
 		keys.ClockTime = outcome.Time(entry.ClockMillis())
@@ -54,12 +66,12 @@ func Keys(entry *fsm.Entry) wire.Entry {
 		Details: entry.Outcome.Details,
 	})
 	if action.SessionFamily.Has(keys.Action) {
-		keys.Session = text(entry.Envelope.Payload.Data, "session")
+		keys.Session = entry.at("session").String()
 	}
-	if data := entry.Envelope.Payload.Data; keys.Session != "" && keys.Action != action.SessionOpen {
-		keys.To = text(data, "to")
-		keys.Ancestor = text(data, "ancestor")
-		for _, head := range data.At("heads").Elems() {
+	if keys.Session != "" && keys.Action != action.SessionOpen {
+		keys.To = entry.at("to").String()
+		keys.Ancestor = entry.at("ancestor").String()
+		for _, head := range entry.at("heads").Elems() {
 			keys.Parents = append(keys.Parents, head.String())
 		}
 		if keys.Parents == nil {
@@ -81,21 +93,41 @@ func scopeOf(agent, session string) int64 {
 	return int64(binary.BigEndian.Uint64(sum[:]))<<2 | int64(min(len(agent), 1)<<1|min(len(session), 1)) //nolint:gosec // any 62 bits
 }
 
-// addEntries adds the results of [Keys]. It groups them, because a statement costs more than a row.
+// entryClass is a row of the table classes.
+type entryClass struct {
+	action string
+	gate   wire.Gate
+}
+
+// classOf returns the number of a class, and adds the class if it is new.
+func (w *Writer) classOf(class entryClass) (number int64) {
+	w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, class.action, string(class.gate))
+	w.one(&number, `SELECT class FROM classes WHERE action = ? AND gate = ?`, class.action, string(class.gate))
+	return number
+}
+
+// addEntries adds the results of [Keys].
 func (w *Writer) addEntries(list []wire.Entry) {
-	type group struct{ agent, session, actionName, gate string }
-	type slot struct {
-		slot int64
-		gate string
+	w.addRuns(list)
+	w.addGates(list)
+	w.addSessions(list)
+}
+
+// addRuns lists each entry in its scopes.
+func (w *Writer) addRuns(list []wire.Entry) {
+	type group struct {
+		agent, session string
+		class          int64
 	}
 	groups := map[group][]int64{}
-	counts := map[slot]int64{}
-	newest := map[slot]int64{}
+	classes := map[entryClass]int64{}
 	for i := range list {
 		entry := &list[i]
-		gate := string(entry.Gate)
-		if groups[group{"", "", entry.Action, gate}] == nil {
-			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, entry.Action, gate)
+		key := entryClass{entry.Action, entry.Gate}
+		class, known := classes[key]
+		if !known {
+			class = w.classOf(key)
+			classes[key] = class
 		}
 
 		// An entry is listed for the whole ledger, for its agent, for its session, and for both together.
@@ -105,32 +137,73 @@ func (w *Writer) addEntries(list []wire.Entry) {
 			if slices.Contains(scopes[:n], scope) {
 				continue
 			}
-			g := group{scope[0], scope[1], entry.Action, gate}
+			g := group{scope[0], scope[1], class}
 			groups[g] = append(groups[g], entry.Index)
-		}
-
-		// Only the actions of proofs have a dot in their names.
-		if strings.Contains(entry.Action, ".") {
-			key := slot{slotOf(entry.Recorded().Time()), gate}
-			counts[key]++
-			newest[key] = entry.Index
 		}
 	}
 
 	for g, indexes := range groups {
-		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
-		// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
-		w.exec(`INSERT OR FAIL INTO entries
-			SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
-			scopeOf(g.agent, g.session), string(array), g.actionName, g.gate)
+		scope := scopeOf(g.agent, g.session)
+		for run := range slices.Chunk(indexes, runEntriesMax) {
+			last, earlier := encodeRun(run)
+			w.exec(`INSERT INTO entries VALUES (?, ?, ?, ?)`, scope, g.class, last, earlier)
+		}
+	}
+}
+
+// encodeRun returns the columns of a run.
+func encodeRun(run []int64) (last int64, earlier string) {
+	last = run[len(run)-1]
+
+	text := make([]byte, 0, runEntriesMax*len(" 1000"))
+	for _, index := range run[:len(run)-1] {
+		text = append(text, ' ')
+		text = strconv.AppendInt(text, last-index, 10)
+	}
+	return last, string(text)
+}
+
+// appendRun appends the entries of a run, given the concatenation of its columns.
+func appendRun(indexes []int64, run string) ([]int64, error) {
+	lastText, earlier, _ := strings.Cut(run, " ")
+	last, err := strconv.ParseInt(lastText, 10, 64)
+	if err != nil {
+		return nil, errUnreadableRow
+	}
+
+	for text := range strings.FieldsSeq(earlier) {
+		distance, err := strconv.ParseInt(text, 10, 64)
+		if err != nil {
+			return nil, errUnreadableRow
+		}
+		indexes = append(indexes, last-distance)
+	}
+	return append(indexes, last), nil
+}
+
+// addGates counts the proofs among some entries.
+func (w *Writer) addGates(list []wire.Entry) {
+	type slot struct {
+		slot int64
+		gate string
+	}
+	counts := map[slot]int64{}
+	newest := map[slot]int64{}
+	for i := range list {
+		entry := &list[i]
+
+		// Only the actions of proofs have a dot in their names.
+		if strings.Contains(entry.Action, ".") {
+			key := slot{slotOf(entry.Recorded().Time()), string(entry.Gate)}
+			counts[key]++
+			newest[key] = entry.Index
+		}
 	}
 
 	for c, n := range counts {
 		w.exec(`INSERT INTO gates VALUES (?, ?, ?3, ?4) ON CONFLICT DO UPDATE SET n = n + ?3, newest = ?4`,
 			c.slot, c.gate, n, newest[c])
 	}
-
-	w.addSessions(list)
 }
 
 // addSessions updates the sessions of some results of [Keys].
@@ -164,19 +237,47 @@ func (w *Writer) addSessions(list []wire.Entry) {
 	for id, s := range sessions {
 		statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
 		if exists[id] {
-			statement = `INSERT INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
+			statement = `INSERT OR FAIL INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
 		}
 		w.exec(statement, s.Newest, id, int64(s.Active), s.Denied)
 	}
 }
 
-// newestEntries merges one page of each class.
-const newestEntries = `SELECT value FROM classes c CROSS JOIN json_each((SELECT json_group_array(entry) FROM (
-		SELECT entry FROM entries WHERE scope = ?1 AND class = c.class
-			AND entry >= max(?2, ` + firstEntry + `) AND entry < ?3
-			ORDER BY entry DESC LIMIT ?4)))
-	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied'))
-		ORDER BY value DESC LIMIT ?4`
+// newestEntries selects enough runs of each class for one page, in order and with commas between them. The first run
+// that ends after the range may begin in it. It may also add nothing, so the limit is one higher.
+const newestEntries = `SELECT low, (SELECT coalesce(group_concat(run), '') FROM (
+		SELECT entry || earlier AS run FROM entries WHERE scope = ?1 AND class = c.class AND entry >= low
+			AND entry <= coalesce((SELECT min(entry) FROM entries
+				WHERE scope = ?1 AND class = c.class AND entry >= ?3), ?3)
+			ORDER BY entry DESC LIMIT ?4 + 1))
+	FROM (SELECT max(?2, ` + firstEntry + `) AS low) CROSS JOIN classes c
+	WHERE ?5 IN ('', action) AND ?6 IN ('', gate) AND ?7 IN ('', iif(gate = '', 'accepted', 'denied'))`
+
+// classRuns is a row of [newestEntries].
+type classRuns struct {
+	from int64 // the first entry of the range that is not pruned
+	runs string
+}
+
+// page decodes runs until it has at least limit entries in the range. They are not sorted.
+func (c classRuns) page(before int64, limit int) (page []int64, err error) {
+	var run []int64
+	for rest := c.runs; rest != "" && len(page) < limit; {
+		var text string
+		text, rest, _ = strings.Cut(rest, ",")
+		run, err = appendRun(run[:0], text)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, index := range run {
+			if index >= c.from && index < before {
+				page = append(page, index)
+			}
+		}
+	}
+	return page, nil
+}
 
 // Entries returns the indexes of the entries that a query selects. From, Before and Limit have no defaults here. The
 // caller must translate Since, Until and Search into the other fields.
@@ -187,7 +288,25 @@ func (x *Index) Entries(ctx context.Context, q wire.EntryQuery) ([]int64, error)
 	}
 
 	args := []any{scopeOf(q.Agent, q.Session), q.From, q.Before, q.Limit, q.Action, string(q.Gate), q.Outcome}
-	return search(ctx, x, query, args, func(i *int64) []any { return []any{i} })
+	classes, err := search(ctx, x, query, args, func(c *classRuns) []any { return []any{&c.from, &c.runs} })
+	if err != nil {
+		return nil, err
+	}
+
+	var indexes []int64
+	for _, class := range classes {
+		page, err := class.page(q.Before, q.Limit)
+		if err != nil {
+			return nil, x.explained(err)
+		}
+		indexes = append(indexes, page...)
+	}
+
+	slices.Sort(indexes)
+	if !q.OldestFirst {
+		slices.Reverse(indexes)
+	}
+	return indexes[:min(len(indexes), q.Limit)], nil
 }
 
 // GateCounts counts the proofs between two log times by the gate that refused them, with the same steps as

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 20               // version of the tables; an index with another one is rebuilt
+	formVersion   = 21               // version of the tables; see [Index.upgrade] for an index with another one
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -61,7 +61,6 @@ CREATE TABLE calls (
 CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
 CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
-CREATE INDEX calls_line ON calls (line, agent, entry IS NULL) WHERE line IS NOT NULL;
 CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
@@ -108,7 +107,8 @@ type Index struct {
 	changed chan struct{} // closed by the next change
 }
 
-// Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
+// Open opens the index in a file. It creates a new one if the file is missing or damaged. An index of another
+// version is upgraded or replaced.
 func Open(ctx context.Context, path string) (*Index, error) {
 	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
 	return openSource(ctx, path, "file:"+escaped+"?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
@@ -120,11 +120,6 @@ func OpenInMemory(ctx context.Context) (*Index, error) {
 }
 
 func openSource(ctx context.Context, path, source string) (*Index, error) {
-	packer, err := newPacker()
-	if err != nil {
-		return nil, err
-	}
-
 	db, err := sql.Open("sqlite", fmt.Sprintf("%s&_pragma=busy_timeout(%d)", source, busyTimeout.Milliseconds()))
 	if err != nil {
 		return nil, err
@@ -134,7 +129,7 @@ func openSource(ctx context.Context, path, source string) (*Index, error) {
 
 	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
 	x.db = db
-	x.packer = packer
+	x.packer = newPacker()
 	x.offers.byIndex = map[int64]*fsm.Entry{}
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 
@@ -185,7 +180,7 @@ var errOtherForm = errors.New("it has another version")
 func unusable(err error) bool {
 	e, ok := errors.AsType[*sqlite.Error](err)
 	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
-	return errors.Is(err, errOtherForm) || errors.Is(err, errUnreadableCall) || corrupt
+	return errors.Is(err, errOtherForm) || errors.Is(err, errUnreadableRow) || corrupt
 }
 
 // remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
@@ -247,7 +242,9 @@ func (x *Index) connect(ctx context.Context) error {
 				return err
 			}
 		} else if version != formVersion {
-			return errOtherForm
+			if err := x.upgrade(ctx, version); err != nil {
+				return err
+			}
 		}
 
 		return x.createUnsent(ctx)

@@ -261,35 +261,43 @@ func sumOf(v *fsm.View, index int64) (string, error) {
 // readBatch returns the entries for one transaction, from an index on.
 func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*fsm.Entry, error) {
 	var batch []*fsm.Entry
-	ledger := v.Ledger()
-	end := min(size, from+entriesAtATime)
+	var decodeErr error
 	bytes := 0
 
-	for index := from; index < end && bytes < bytesAtATime; index++ {
-		raw, err := ledger.Entry(index)
-		if err != nil {
-			return nil, err
-		}
-		e, err := x.offers.decode(index, raw)
-		if err != nil {
-			return nil, fmt.Errorf("entry %d: %w", index, err)
+	end := min(size, from+entriesAtATime)
+	err := v.Ledger().VisitEntries(from, end, func(raw []byte) bool {
+		var entry *fsm.Entry
+		entry, decodeErr = x.offers.decode(from+int64(len(batch)), raw)
+		if decodeErr != nil {
+			return false
 		}
 
-		batch = append(batch, e)
+		batch = append(batch, entry)
 		bytes += len(raw)
+		return bytes < bytesAtATime
+	})
+	if err := cmp.Or(err, decodeErr); err != nil {
+		return nil, fmt.Errorf("entry %d: %w", from+int64(len(batch)), err)
 	}
 
 	x.offers.dropBefore(from + int64(len(batch)))
 	return batch, nil
 }
 
+const hasLoggedCalls = `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`
+
 // entries adds consecutive entries of the ledger.
-func (w *Writer) entries(v *fsm.View, batch []*fsm.Entry) error {
-	w.one(&w.hasLog, `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`)
+func (w *Writer) entries(v *fsm.View, entries []*fsm.Entry) error {
+	batch := make([]*parsedEntry, len(entries))
+	for i, e := range entries {
+		batch[i] = parseEntry(e)
+	}
+
+	w.one(&w.hasLog, hasLoggedCalls)
 	w.agents = map[string]registration{}
 
 	// Backward, so that the first result wins if several build on one head.
-	w.results = map[string]*fsm.Entry{}
+	w.results = map[string]*parsedEntry{}
 	for _, e := range slices.Backward(batch) {
 		if isResult(e) {
 			w.results[e.Envelope.Payload.StateHash] = e
@@ -298,7 +306,7 @@ func (w *Writer) entries(v *fsm.View, batch []*fsm.Entry) error {
 
 	keys := make([]wire.Entry, len(batch))
 	for i, e := range batch {
-		keys[i] = Keys(e)
+		keys[i] = keysOf(e)
 		w.addProgress(e, keys[i])
 		w.addModel(e, &keys[i])
 		if err := w.entry(v, e); err != nil {
@@ -310,7 +318,7 @@ func (w *Writer) entries(v *fsm.View, batch []*fsm.Entry) error {
 }
 
 // result adds the result in an entry to its call, unless the call has taken it already.
-func (w *Writer) result(e *fsm.Entry) error {
+func (w *Writer) result(e *parsedEntry) error {
 	head := e.Envelope.Payload.StateHash
 	if w.results[head] != e {
 		return nil
@@ -321,38 +329,36 @@ func (w *Writer) result(e *fsm.Entry) error {
 }
 
 // isResult reports whether an entry has the result of a call.
-func isResult(e *fsm.Entry) bool {
+func isResult(e *parsedEntry) bool {
 	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != action.SessionTransition {
 		return false
 	}
-	to, _ := session.ParseState(text(e.Envelope.Payload.Data, "to"))
-	_, judged := e.Envelope.Payload.Data.Get("effects")
-	return !judged && (to == session.Validated || to == session.Failed)
+	to, _ := session.ParseState(e.at("to").String())
+	return !e.has("effects") && (to == session.Validated || to == session.Failed)
 }
 
 // onlyEnvelopeRefused reports whether a refusal says nothing about a call, because its sender signs the step again.
 // That is so after a new constitution, and for the stand-in of a record.
-func onlyEnvelopeRefused(e *fsm.Entry) bool {
+func onlyEnvelopeRefused(e *parsedEntry) bool {
 	if e.Outcome.Code == pci.Success {
 		return false
 	}
 
-	meta := wire.ReadCallMeta(e.Envelope.Payload.Data)
-	isStandIn := meta.StandIn && e.Outcome.Ruling == nil
-	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e, &meta)
+	isStandIn := e.meta.StandIn && e.Outcome.Ruling == nil
+	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e.Entry, &e.meta)
 }
 
-func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
+func (w *Writer) entry(view *fsm.View, entry *parsedEntry) error {
 	if s := entry.Outcome.Step; s != nil && s.Step == fsm.StepAdopt {
-		return w.newRules(entry, "the regions", s.Version)
+		return w.newRules(entry.Entry, "the regions", s.Version)
 	}
 	if entry.Envelope == nil {
 		return nil
 	}
 
 	data := entry.Envelope.Payload.Data
-	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
-	_, judged := data.Get("effects")
+	to, _ := session.ParseState(entry.at("to").String()) // the state machine has checked this
+	judged := entry.has("effects")
 	switch actionName := entry.Envelope.Payload.Action; {
 	case onlyEnvelopeRefused(entry):
 	case actionName == action.SessionTransition && (to == session.Computing || judged):
@@ -364,15 +370,15 @@ func (w *Writer) entry(view *fsm.View, entry *fsm.Entry) error {
 	case isResult(entry):
 		return w.result(entry)
 	case actionName == action.FederationAdopt:
-		return w.newRules(entry, entry.Envelope.Sender.AgentID, number(data, "version"))
+		return w.newRules(entry.Entry, entry.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRules:
-		return w.regionCall(entry, entry.Envelope.Sender.AgentID, "replaced the region's own rules")
+		return w.regionCall(entry.Entry, entry.Envelope.Sender.AgentID, "replaced the region's own rules")
 	case actionName == action.RegionRecover:
-		return w.regionCall(entry, entry.Envelope.Sender.AgentID,
+		return w.regionCall(entry.Entry, entry.Envelope.Sender.AgentID,
 			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
 				cmp.Or(number(data, "kept"), entry.Index)))
 	case actionName == action.ApprovalEnd, actionName == action.ApprovalGrant:
-		return w.answer(view, entry)
+		return w.answer(view, entry.Entry)
 	}
 
 	return nil
@@ -429,10 +435,10 @@ func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 
 // call adds the transition with which an agent made a call.
-func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error {
+func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) error {
 	data := entry.Envelope.Payload.Data
-	receipt := view.ReceiptOf(entry)
-	meta := wire.ReadCallMeta(data)
+	receipt := view.ReceiptOf(entry.Entry)
+	meta := &entry.meta
 	digest := entry.Envelope.Digest()
 	row := &Row{Call: wire.Call{
 		Entry:    &entry.Index,
@@ -443,13 +449,13 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 		Person:   meta.Person,
 		Host:     meta.Host,
 		Session:  receipt.Session,
-		Tool:     text(data, "input", "tool"),
-		Command:  text(data, "input", "command"),
+		Tool:     text(entry.at("input"), "tool"),
+		Command:  text(entry.at("input"), "command"),
 		Effects:  effect.ReadList(pci.ReadObject(data)),
 		Result:   meta.Result,
 	}}
 
-	row.addClaims(data)
+	row.addClaims(entry)
 	if entry.Envelope.Payload.Action == action.MemoryStore {
 		row.JudgedTool = effect.MemoryTool
 		row.Effects = memory.Effects(text(data, "scope"))
@@ -458,24 +464,24 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 	if receipt.Targets != nil {
 		row.Targets = receipt.Targets.Targets
 	}
-	row.Tool = cmp.Or(row.JudgedTool, row.Tool, text(data, "operation"))
-	row.Session = cmp.Or(row.Session, text(data, "session"))
+	row.Tool = cmp.Or(row.JudgedTool, row.Tool, entry.at("operation").String())
+	row.Session = cmp.Or(row.Session, entry.at("session").String())
 
 	// The registered owner comes first, because the name in the proof is only the agent's claim.
 	row.Person = cmp.Or(w.registrationOf(view, row.AgentID).owner, row.Person)
 	row.TookMillis = meta.TookMillis
 	row.Line = LineKey(meta.At, meta.Log.ID)
-	row.decide(&receipt, data, to)
+	row.decide(&receipt, entry, to)
 	row.addInference(entry)
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 	row.Replicas = w.registrationOf(view, row.AgentID).replicas
 	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
-	row.Generation = w.generationOf(entry)
+	row.Generation = w.generationOf(entry.Entry)
 
-	at := row.setTimes(entry, meta.At)
+	at := row.setTimes(entry.Entry, meta.At)
 	w.score(&receipt, at)
 	if row.Decision == wire.CallWaiting {
-		row.addWait(entry, meta.Awaits)
+		row.addWait(entry.Entry, meta.Awaits)
 	}
 	// The rest of the receipt's message tells a programmer how to ask, which this call has done.
 	if row.Request != "" {
@@ -506,13 +512,13 @@ func (w *Writer) call(view *fsm.View, entry *fsm.Entry, to session.State) error 
 }
 
 // addClaims adds what a step gives to the rules, beside its effects. The state machine has checked the sizes.
-func (r *Row) addClaims(data pci.Value) {
-	r.JudgedTool = text(data, "tool")
-	for _, id := range data.At("cleared").Elems() {
+func (r *Row) addClaims(entry *parsedEntry) {
+	r.JudgedTool = entry.at("tool").String()
+	for _, id := range entry.at("cleared").Elems() {
 		r.Cleared = append(r.Cleared, id.String())
 	}
 
-	if amounts := data.At("amounts").Fields(); len(amounts) > 0 {
+	if amounts := entry.at("amounts").Fields(); len(amounts) > 0 {
 		r.Amounts = map[string]int64{}
 		for _, amount := range amounts {
 			r.Amounts[amount.Name] = number(amount.Value)
@@ -522,9 +528,9 @@ func (r *Row) addClaims(data pci.Value) {
 
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
 // says whether it ran.
-func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
-	meta := wire.ReadCallMeta(data)
-	_, reported := data.Get("observation")
+func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State) {
+	meta := &entry.meta
+	reported := entry.has("observation")
 	ruling := receipt.Ruling
 	if ruling != nil {
 		r.Rule = ruling.Rule
@@ -612,28 +618,26 @@ func (r *Row) setDenied(receipt *fsm.Receipt) {
 }
 
 // addResult adds the result in an entry to its call.
-func (r *Row) addResult(e *fsm.Entry) {
-	data := e.Envelope.Payload.Data
+func (r *Row) addResult(e *parsedEntry) {
 	r.Head = ""
 	r.Result = "done"
-	if to, _ := session.ParseState(text(data, "to")); to == session.Failed {
+	if to, _ := session.ParseState(e.at("to").String()); to == session.Failed {
 		r.Result = "failed"
 	}
-	r.TookMillis = TookMillis(data)
+	r.TookMillis = tookMillis(&e.meta, e.at("input"))
 	r.addInference(e)
 }
 
 // addInference adds what an entry says about a call of a model, or about an audit.
-func (r *Row) addInference(e *fsm.Entry) {
-	data := e.Envelope.Payload.Data
-	meta := wire.ReadCallMeta(data)
+func (r *Row) addInference(e *parsedEntry) {
+	meta := &e.meta
 	r.Audit = cmp.Or(r.Audit, meta.Audit)
 	if meta.Inference == nil {
 		return
 	}
 
 	r.Inference = cmp.Or(r.Inference, &meta.Inference.Inference)
-	if _, answered := data.Get("spent"); answered {
+	if e.has("spent") {
 		r.Answered = meta.Inference.Answered
 		r.AnswerDigest = fmt.Sprintf("%x", e.Envelope.Digest())
 	}
@@ -641,8 +645,11 @@ func (r *Row) addInference(e *fsm.Entry) {
 
 // TookMillis returns the duration of a call, as the payload.data of its result claims it.
 func TookMillis(data pci.Value) int64 {
-	meta := wire.ReadCallMeta(data)
-	took := max(0, meta.TookMillis, number(data, "input", "took_ms"))
+	return tookMillis(new(wire.ReadCallMeta(data)), data.At("input"))
+}
+
+func tookMillis(meta *wire.CallMeta, input pci.Value) int64 {
+	took := max(0, meta.TookMillis, number(input, "took_ms"))
 	if model := meta.Inference; model != nil && model.Answered != nil {
 		took = max(took, model.TookMillis)
 	}

@@ -3,7 +3,6 @@ package activity
 import (
 	"context"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -26,12 +25,12 @@ const (
 )
 
 // addModel adds the answer or the audit in an entry, if it has one. k is the result of [Keys].
-func (w *Writer) addModel(entry *fsm.Entry, k *wire.Entry) {
+func (w *Writer) addModel(entry *parsedEntry, k *wire.Entry) {
 	if k.To == "" || k.Gate != "" {
 		return
 	}
 
-	meta := wire.ReadCallMeta(entry.Envelope.Payload.Data)
+	meta := &entry.meta
 	name := func(claimed string) string { return format.Clip(claimed, nameBytesMax) }
 	if audit := meta.Audit; audit != nil {
 		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, entry.Index, entry.ClockMillis(), k.AgentID,

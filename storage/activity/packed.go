@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/klauspost/compress/zstd"
+	"github.com/klauspost/compress/s2"
 )
 
 // dictionary has what most calls have in common, because one call is too short to compress by itself. It affects only
@@ -31,60 +31,54 @@ const dictionary = `"inference":{"tier":"","backend":"","model":"","weights":""}
 	`"main":{"does":"run","what":"unknown","where":"local"},` +
 	`"judged_tool":"Bash","decision":"allowed","result":"done","took_ms":1,"attested":false,"ran":3,"record":"`
 
-const (
-	packWindowBytes = 32 << 10
-	rowBytesMax     = 64 << 20 // of a decompressed call; far more than an entry and a line of the log can give
-)
+const rowBytesMax = 64 << 20 // of a decompressed call; far more than an entry and a line of the log can give
 
-// packer converts between a call and its column, which is JSON in a zstd frame. It is safe for concurrent use.
-type packer struct {
-	encoder *zstd.Encoder
-	decoder *zstd.Decoder
+// packer converts between a call and its column, which is JSON in a block of S2. It is safe for concurrent use.
+// zstd would copy the tables of its dictionary for each call, which takes much longer than compressing it.
+type packer struct{ dict *s2.Dict }
+
+func newPacker() packer { return packer{s2.MakeDict([]byte(dictionary), nil)} }
+
+// packBuffers is memory that [packer.pack] reuses.
+type packBuffers struct {
+	text   bytes.Buffer
+	packed []byte
 }
 
-func newPacker() (packer, error) {
-	encoder, err := zstd.NewWriter(nil,
-		zstd.WithEncoderDictRaw(0, []byte(dictionary)),
-		zstd.WithEncoderConcurrency(1),
-		zstd.WithEncoderCRC(false),
-		zstd.WithWindowSize(packWindowBytes))
-	if err != nil {
-		return packer{}, err
-	}
-
-	decoder, err := zstd.NewReader(nil,
-		zstd.WithDecoderDictRaw(0, []byte(dictionary)),
-		zstd.WithDecoderConcurrency(readersMax+1),
-		zstd.WithDecoderMaxMemory(rowBytesMax))
-	return packer{encoder, decoder}, err
-}
-
-func (p packer) pack(row *Row) ([]byte, error) {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
+// pack returns the column of a call. It is valid until the buffers are used again.
+func (p packer) pack(row *Row, buffers *packBuffers) ([]byte, error) {
+	buffers.text.Reset()
+	encoder := json.NewEncoder(&buffers.text)
 	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
 	if err := encoder.Encode(row); err != nil {
 		return nil, err
 	}
-	return p.encoder.EncodeAll(text.Bytes(), nil), nil
+
+	whole := buffers.packed[:cap(buffers.packed)]
+	buffers.packed = p.dict.Encode(whole, buffers.text.Bytes())
+	return buffers.packed, nil
 }
 
 // into returns a scanner that reads the column into a struct with some of the fields of a [Row].
-func (p packer) into(call any) unpacker { return unpacker{p.decoder, call} }
+func (p packer) into(call any) unpacker { return unpacker{p.dict, call} }
 
 // unpacker is a [sql.Scanner] for the column of a call.
 type unpacker struct {
-	decoder *zstd.Decoder
-	into    any
+	dict *s2.Dict
+	into any
 }
 
-var errUnreadableCall = errors.New("a call cannot be decoded")
+var errUnreadableRow = errors.New("a row cannot be decoded")
 
 func (u unpacker) Scan(column any) error {
 	packed, _ := column.([]byte) // anything else gives no valid JSON
-	text, err := u.decoder.DecodeAll(packed, nil)
+	if size, err := s2.DecodedLen(packed); err != nil || size > rowBytesMax {
+		return errUnreadableRow
+	}
+
+	text, err := u.dict.Decode(nil, packed)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errUnreadableCall, err)
+		return fmt.Errorf("%w: %w", errUnreadableRow, err)
 	}
 	return json.Unmarshal(text, u.into)
 }

@@ -13,7 +13,7 @@ import (
 
 const (
 	cursorFirst = "first" // see [Index.First]
-	cursorSwept = "swept" // the tables with scopes have no entries before this one
+	cursorSwept = "swept" // the tables with scopes have no runs that end before this entry
 
 	callsAtATime = 500  // that one transaction deletes
 	rowsAtATime  = 5000 // that one transaction of a sweep reads
@@ -22,8 +22,12 @@ const (
 	sweepShare = 32
 )
 
-// firstEntry is SQL for [Index.First].
-const firstEntry = `(SELECT coalesce(max(CAST(value AS INTEGER)), 0) FROM places WHERE name = '` + cursorFirst + `')`
+// firstEntry and sweptEntry are SQL for the positions of these cursors.
+const (
+	firstEntry = positionOf + `'` + cursorFirst + `')`
+	sweptEntry = positionOf + `'` + cursorSwept + `')`
+	positionOf = `(SELECT coalesce(max(CAST(value AS INTEGER)), 0) FROM places WHERE name = `
+)
 
 // First returns the entry from which on the index is complete. It is 0 unless the ledger was pruned.
 func (x *Index) First(ctx context.Context) (int64, error) {
@@ -143,12 +147,13 @@ func (x *Index) deleteBelow(ctx context.Context, table, column string, value int
 	})
 }
 
-// sweep deletes the rows of the entries before first. Until then, searches leave them out.
+// sweep deletes the rows of the entries before first. Until then, searches leave them out. A run stays until its last
+// entry is pruned.
 func (x *Index) sweep(ctx context.Context, first int64) error {
 	if err := x.sweepTable(ctx, "entries", "scope, class, entry", first); err != nil {
 		return err
 	}
-	if err := x.sweepTable(ctx, "progress", "scope, time, entry", first); err != nil {
+	if err := x.sweepTable(ctx, "progress", "scope, time, first", first); err != nil {
 		return err
 	}
 	if err := x.deleteBelow(ctx, "sessions", "newest", first); err != nil {

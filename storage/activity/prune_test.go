@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -100,6 +101,31 @@ func idsOf(t *testing.T, x *Index, text string) (ids []string) {
 	return ids
 }
 
+// storedAfterCut counts the entries from the cut on in all runs. Each run must have one.
+func storedAfterCut(t *testing.T, x *Index) (count int) {
+	t.Helper()
+	var runs [][]int64
+	for _, text := range valueOf(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
+		runs = append(runs, valueOf(appendRun(nil, text)))
+	}
+	for _, points := range valueOf(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
+		var run []int64
+		for _, point := range points {
+			run = append(run, point.Index)
+		}
+		runs = append(runs, run)
+	}
+
+	for _, run := range runs {
+		pruned, _ := slices.BinarySearch(run, cut)
+		if pruned == len(run) {
+			t.Errorf("the run %d is left, want it deleted", run)
+		}
+		count += len(run) - pruned
+	}
+	return count
+}
+
 func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 	l := newAgingLedger(t)
 	pruned, overtaken, rebuilt := wantedIndex(t), wantedIndex(t), wantedIndex(t)
@@ -127,7 +153,7 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 			idsOf(t, x, "ada"),
 			valueOf(x.Sessions(t.Context(), "", math.MaxInt64, 10)),
 			valueOf(x.Entries(t.Context(), wire.EntryQuery{Before: math.MaxInt64, Limit: 1000})),
-			valueOf(x.searchNumber(t.Context(), `SELECT count(*) + (SELECT count(*) FROM progress) FROM entries`)),
+			storedAfterCut(t, x),
 		}
 	}
 

@@ -3,7 +3,6 @@ package activity
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -35,41 +34,53 @@ const (
 const facetMark = "__"
 
 // facet returns a word for a value. The value is hashed, because it may contain any characters.
-func facet(kind rune, value string) string {
+func facet(kind byte, value string) string { return string(appendFacet(nil, kind, value)) }
+
+func appendFacet(text []byte, kind byte, value string) []byte {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(value)) // never fails
-	return facetMark + string(kind) + strconv.FormatUint(h.Sum64(), 36)
+
+	text = append(text, facetMark...)
+	text = append(text, kind)
+	return strconv.AppendUint(text, h.Sum64(), 36)
 }
 
-func facetsOf(c *Row) string {
-	words := []string{facet(facetDecision, c.Decision)}
-	add := func(kind rune, values ...string) {
+// appendFacets appends the facets of a call, with spaces between them.
+func appendFacets(text []byte, call *Row) []byte {
+	text = appendFacet(text, facetDecision, call.Decision)
+	add := func(kind byte, values ...string) {
 		for _, v := range values {
 			if v != "" {
-				words = append(words, facet(kind, v))
+				text = append(text, ' ')
+				text = appendFacet(text, kind, v)
 			}
 		}
 	}
 
-	sharedName := c.Replicas[strings.LastIndex(c.Replicas, " ")+1:]
-	add(facetAgent, c.AgentID, c.Agent, sharedName)
-	add(facetPerson, c.Person)
-	add(facetApprover, c.Approver, c.ApprovedBy)
-	add(facetTool, c.Tool)
-	add(facetRule, c.Rule)
-	add(facetRule, c.Trials...)
-	add(facetSession, c.Session)
-	add(facetResult, c.Result)
-	for _, e := range c.Effects {
-		add(facetEffect, effectWords(e)...)
-	}
+	sharedName := call.Replicas[strings.LastIndex(call.Replicas, " ")+1:]
+	add(facetAgent, call.AgentID, call.Agent, sharedName)
+	add(facetPerson, call.Person)
+	add(facetApprover, call.Approver, call.ApprovedBy)
+	add(facetTool, call.Tool)
+	add(facetRule, call.Rule)
+	add(facetRule, call.Trials...)
+	add(facetSession, call.Session)
+	add(facetResult, call.Result)
 
+	// The effects of a call share many words.
+	words := make([]string, 0, 16)
+	for _, e := range call.Effects {
+		words = appendEffectWords(words, e)
+	}
 	slices.Sort(words)
-	return strings.Join(slices.Compact(words), " ")
+	add(facetEffect, slices.Compact(words)...)
+
+	return text
 }
 
-func effectWords(e effect.Effect) []string {
-	words := append(e.Words(), e.Labels.Names()...)
+func appendEffectWords(words []string, e effect.Effect) []string {
+	words = append(words, e.Words()...)
+	words = append(words, e.Labels.Names()...)
 	if e.Whole {
 		words = append(words, "all", "whole")
 	}
@@ -90,15 +101,22 @@ func separates(r rune) bool {
 // wordsOf returns the facets and the words of a call, with spaces between them.
 func wordsOf(c *Row) string {
 	fields := []string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
-	words := strings.FieldsFunc(strings.Join(fields, " "), separates)
-	return facetsOf(c) + " " + strings.Join(words, " ")
+
+	text := appendFacets(make([]byte, 0, 512), c) // most calls fit on the stack
+	for _, field := range fields {
+		for word := range strings.FieldsFuncSeq(field, separates) {
+			text = append(text, ' ')
+			text = append(text, word...)
+		}
+	}
+	return string(text)
 }
 
 // match returns the full-text query for the filters, or "" without filters.
 func match(q *wire.ActivityQuery) string {
 	var terms []string
 	for _, f := range []struct {
-		kind  rune
+		kind  byte
 		value string
 	}{
 		{facetAgent, q.Agent},
@@ -198,14 +216,6 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 }
 
 func (x *Index) callColumn(c *wire.Call) []any { return []any{x.packer.into(c)} }
-
-// fromJSON is a [sql.Scanner] for a column with JSON.
-type fromJSON struct{ into any }
-
-func (j fromJSON) Scan(column any) error {
-	text, _ := column.(string) // anything else is not valid JSON
-	return json.Unmarshal([]byte(text), j.into)
-}
 
 // Get returns a call by its [wire.Call.ID], or the newest attempt that has asked or run under a short id.
 // The error matches [ErrNotFound] if there is none.

@@ -3,7 +3,6 @@ package activity
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"math"
 	"slices"
 
@@ -12,62 +11,97 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Each entry of a session has a row with the sums up to it. So a page of a long session needs none of the entries
-// before it.
-const traceSchema = `
-CREATE TABLE progress (
-	scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER,
-		entries INTEGER, calls INTEGER, wasted INTEGER, rollbacks INTEGER, overspent INTEGER,
-	lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)
-) WITHOUT ROWID;
+// Each entry of a session has the sums up to it. So a page of a long session needs none of the entries before it.
+// A row has a run: the sums of consecutive entries of a session, from one transaction.
+const traceSchema = progressSchema + `
 -- where the newest session begins, for an id that was opened again after its session had expired
 CREATE TABLE reopened (scope INTEGER PRIMARY KEY, time INTEGER NOT NULL, entry INTEGER NOT NULL);
 `
 
-const progressBefore = `SELECT time, entry, belief, tokens,
-	entries, calls, wasted, rollbacks, overspent, lowest, lowest_entry, lanes FROM progress
-	WHERE scope = ? AND (time, entry) < (?, ?) ORDER BY time DESC, entry DESC LIMIT 1`
+const progressSchema = `
+CREATE TABLE progress (
+	scope INTEGER,
+	time  INTEGER, first INTEGER, -- of the run's first entry
+	entry INTEGER,                -- its last entry
+	sums  BLOB,                   -- see appendProgress
+	PRIMARY KEY (scope, time, first)
+) WITHOUT ROWID;`
 
-func progressColumns(p *wire.Progress) []any {
-	return []any{
-		&p.Time, &p.Index, &p.Belief, &p.Tokens, &p.Entries, &p.Calls, &p.Wasted, &p.Rollbacks, &p.Overspent,
-		&p.Lowest, &p.LowestIndex,
-		fromJSON{&p.Lanes},
+// progressBefore selects the last run that begins before an entry.
+const progressBefore = `SELECT sums FROM progress
+	WHERE scope = ? AND (time, first) < (?, ?) ORDER BY time DESC, first DESC LIMIT 1`
+
+// runBytesFull ends a run. With the usual few lanes, its row then needs no overflow page.
+const runBytesFull = 400
+
+// sessionProgress has the latest sums of a session, and the run that is not written yet.
+type sessionProgress struct {
+	scope  int64
+	latest wire.Progress
+	first  wire.TracePoint // of the run
+	run    []byte
+}
+
+// extendRun adds the latest sums of a session to its run.
+func (w *Writer) extendRun(session *sessionProgress) {
+	if len(session.run) == 0 {
+		session.first = session.latest.TracePoint
+	}
+
+	session.run = appendProgress(session.run, &session.latest)
+	if len(session.run) >= runBytesFull {
+		w.endRun(session)
 	}
 }
 
-// addProgress adds the row of an entry. keys is the result of [Keys].
-func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
+// endRun writes the run of a session, unless it is empty.
+func (w *Writer) endRun(session *sessionProgress) {
+	if len(session.run) == 0 {
+		return
+	}
+
+	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?)`,
+		session.scope, int64(session.first.Time), session.first.Index, session.latest.Index, session.run)
+	session.run = session.run[:0]
+}
+
+// progressOf returns a session's sums before its next entry, and keeps them for the transaction.
+func (w *Writer) progressOf(id string, next *fsm.Entry) *sessionProgress {
+	if session := w.progress[id]; session != nil {
+		return session
+	}
+
+	scope := scopeOf("", id)
+	var stored progressRun
+	w.one(&stored, progressBefore, scope, next.TimeMillis, next.Index)
+
+	w.progress[id] = &sessionProgress{scope: scope, latest: stored.before(next.Index)}
+	return w.progress[id]
+}
+
+// addProgress adds the sums up to an entry. keys is the result of [Keys].
+func (w *Writer) addProgress(entry *parsedEntry, keys wire.Entry) {
 	if keys.Session == "" {
 		return
 	}
 
-	scope := scopeOf("", keys.Session)
-	progress := w.progress[keys.Session]
-	if progress == nil {
-		progress = new(wire.Progress)
-		w.row(progressColumns(progress), progressBefore, scope, entry.TimeMillis, entry.Index)
-		w.progress[keys.Session] = progress
-	}
-
+	session := w.progressOf(keys.Session, entry.Entry)
+	progress := &session.latest
 	if keys.Action == action.SessionOpen && keys.Gate == "" {
-		w.restartProgress(progress, scope, entry)
+		w.restartProgress(progress, session.scope, entry.Entry)
 	}
 
 	keys.Receipt = &wire.Receipt{Details: entry.Outcome.Details}
 	progress.Lanes.Add(&keys)
 	progress.Entries++
 
-	var meta wire.CallMeta
-	if keys.To != "" {
-		meta = wire.ReadCallMeta(entry.Envelope.Payload.Data)
-	}
+	meta := &entry.meta
 	switch {
 	case keys.Gate == wire.GateBudget:
 		progress.Overspent++
 	case keys.Gate != "":
 		// Any other denied entry counts only as an entry.
-	case meta.Inference != nil && meta.Inference.Tier != "":
+	case keys.To != "" && meta.Inference != nil && meta.Inference.Tier != "":
 		// A call to a model does not count, because only calls of tools can be wasted.
 	case keys.To == "computing":
 		progress.Calls++
@@ -80,8 +114,8 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 
 	// Only a transition has an NTU.
 	if ntu := entry.Outcome.NTU; ntu != nil && keys.Gate == "" {
-		data := entry.Envelope.Payload.Data
-		progress.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
+		spent := min(number(entry.at("spent"), "tokens"), claimedMax)
+		progress.Tokens += max(number(entry.at("use"), "tokens"), spent)
 		progress.Belief = &ntu.Belief
 		if progress.LowestIndex == 0 || ntu.Belief < progress.Lowest {
 			progress.Lowest = ntu.Belief
@@ -89,10 +123,9 @@ func (w *Writer) addProgress(entry *fsm.Entry, keys wire.Entry) {
 		}
 	}
 
-	lanes, _ := json.Marshal(progress.Lanes) //nolint:errchkjson // strings
-	w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`,
-		scope, entry.TimeMillis, entry.Index, progress.Belief, progress.Tokens, progress.Entries, progress.Calls,
-		progress.Wasted, progress.Rollbacks, progress.Overspent, progress.Lowest, progress.LowestIndex, string(lanes))
+	progress.Index = entry.Index
+	progress.Time = keys.Time
+	w.extendRun(session)
 }
 
 // restartProgress begins the sums again if an entry has opened the id of an expired session. Only the entries are
@@ -107,34 +140,79 @@ func (w *Writer) restartProgress(progress *wire.Progress, scope int64, opening *
 	w.exec(`INSERT OR REPLACE INTO reopened VALUES (?, ?, ?)`, scope, opening.TimeMillis, opening.Index)
 }
 
-// samples looks up one row for each of 301 times, however many entries the session has.
-const samples = `WITH RECURSIVE n(i) AS (VALUES (0) UNION ALL SELECT i + 1 FROM n WHERE i < 300),
-	first(at) AS MATERIALIZED (SELECT ?3)
-	SELECT DISTINCT time, entry, belief, tokens FROM n, first CROSS JOIN progress WHERE scope = ?1 AND (time, entry) =
-		(SELECT time, entry FROM progress WHERE scope = ?1 AND time <= at + (?2 - at) * i / 300
-			ORDER BY time DESC, entry DESC LIMIT 1) ORDER BY entry`
+// curveSteps is the number of equal intervals between the times at which a curve is sampled.
+const curveSteps = 300
+
+// samples selects the last run that begins by each sample time, the latest run first. The times begin at ?2, and divide
+// the duration ?3 into ?4 steps. From each run, the query goes to the last sample time before it. So it reads no run
+// twice, and at most one for each time, however many entries the session has.
+const samples = `WITH RECURSIVE runs(began, sums) AS (
+		VALUES (?2 + ?3 + 1, NULL)
+		UNION ALL
+		SELECT time, progress.sums FROM runs CROSS JOIN progress WHERE began > ?2 AND scope = ?1 AND (time, first) = (
+			SELECT time, first FROM progress
+			WHERE scope = ?1 AND time <= ?2 + ?3 * (((began - ?2) * ?4 - 1) / max(?3, 1)) / ?4
+			ORDER BY time DESC, first DESC LIMIT 1)
+	) SELECT sums FROM runs WHERE sums IS NOT NULL`
+
+// curve returns the latest point of a session at each sample time, without repetitions.
+func (x *Index) curve(ctx context.Context, scope, startMillis, durationMillis int64) ([]wire.TracePoint, error) {
+	args := []any{scope, startMillis, durationMillis, curveSteps}
+	runs, err := search(ctx, x, samples, args, func(run *pointRun) []any { return []any{run} })
+	if err != nil {
+		return nil, err
+	}
+	slices.Reverse(runs)
+	points := slices.Concat(runs...)
+
+	var curve []wire.TracePoint
+	for step := range int64(curveSteps + 1) {
+		sampleMillis := startMillis + durationMillis*step/curveSteps
+		passed := 0
+		for passed < len(points) && int64(points[passed].Time) <= sampleMillis {
+			passed++
+		}
+
+		if passed > 0 {
+			curve = append(curve, points[passed-1])
+			points = points[passed:]
+		}
+	}
+	return curve, nil
+}
+
+// sumsBefore returns the sums of a session before an entry of the ledger.
+func (x *Index) sumsBefore(ctx context.Context, scope, timeMillis, index int64) (wire.Progress, error) {
+	args := []any{scope, timeMillis, index}
+	runs, err := search(ctx, x, progressBefore, args, func(run *progressRun) []any { return []any{run} })
+	if len(runs) == 0 {
+		return wire.Progress{}, err
+	}
+	return runs[0].before(index), nil
+}
 
 // Trace sums up the newest session with an id: as a whole, and before an entry. [wire.Progress.Entries] counts what
 // [Index.Entries] lists for that id. The error matches [ErrNotFound] if that is nothing.
 func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*wire.Trace, error) {
 	scope := scopeOf("", session)
-	t := new(wire.Trace)
-	for p, at := range map[*wire.Progress][]any{
-		&t.Before: {scope, before.TimeMillis, before.Index},
-		&t.Total:  {scope, int64(math.MaxInt64), 0},
-	} {
-		found, err := search(ctx, x, progressBefore, at, progressColumns)
-		if err != nil {
-			return nil, err
-		}
-		if len(found) > 0 {
-			*p = found[0]
-		}
-	}
-
 	start, err := x.startOf(ctx, scope)
 	if err != nil {
 		return nil, err
+	}
+
+	t := new(wire.Trace)
+	t.Before, err = x.sumsBefore(ctx, scope, before.TimeMillis, before.Index)
+	if err != nil {
+		return nil, err
+	}
+	t.Total, err = x.sumsBefore(ctx, scope, math.MaxInt64, math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+
+	// A sweep leaves the pruned entries that share a run with a later one.
+	if t.Before.Index < start.swept {
+		t.Before = wire.Progress{}
 	}
 	t.Total.Entries = max(t.Total.Entries-start.pruned, 0)
 	t.Before.Entries = max(t.Before.Entries-start.pruned, 0)
@@ -144,10 +222,7 @@ func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*
 		t.Before.Tokens = 0
 	}
 
-	args := []any{scope, max(int64(t.Total.Time), start.time), start.time}
-	t.Curve, err = search(ctx, x, samples, args, func(s *wire.TracePoint) []any {
-		return []any{&s.Time, &s.Index, &s.Belief, &s.Tokens}
-	})
+	t.Curve, err = x.curve(ctx, scope, start.time, max(int64(t.Total.Time)-start.time, 0))
 	if err == nil && len(t.Curve) == 0 {
 		err = ErrNotFound
 	}
@@ -159,18 +234,27 @@ type traceStart struct {
 	time     int64 // of the newest session's oldest entry that is not pruned
 	pruned   int64 // number of the id's entries
 	reopened int64 // the entry that opened the id again, or 0
+	swept    int64 // see cursorSwept
 }
 
 func (x *Index) startOf(ctx context.Context, scope int64) (traceStart, error) {
-	const query = `SELECT max(p.time, coalesce(r.time, 0)), entries - 1, coalesce(r.entry, 0)
+	const query = `SELECT coalesce(r.time, 0), coalesce(r.entry, 0), ` + sweptEntry + `,
+			sums, ` + firstEntry + ` AS kept
 		FROM progress p LEFT JOIN reopened r USING (scope)
-		WHERE scope = ? AND p.entry >= ` + firstEntry + ` ORDER BY p.time, p.entry LIMIT 1`
+		WHERE scope = ? AND p.entry >= kept ORDER BY p.time, p.first LIMIT 1`
 
+	var run progressRun
+	var firstKept int64
 	found, err := search(ctx, x, query, []any{scope}, func(s *traceStart) []any {
-		return []any{&s.time, &s.pruned, &s.reopened}
+		return []any{&s.time, &s.reopened, &s.swept, &run, &firstKept}
 	})
-	if len(found) == 0 {
+	oldest := slices.IndexFunc(run, func(p wire.Progress) bool { return p.Index >= firstKept })
+	if err != nil || oldest < 0 {
 		return traceStart{}, cmp.Or(err, ErrNotFound)
 	}
-	return found[0], nil
+
+	start := found[0]
+	start.time = max(start.time, int64(run[oldest].Time))
+	start.pruned = run[oldest].Entries - 1
+	return start, nil
 }

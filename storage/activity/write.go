@@ -57,20 +57,22 @@ type Writer struct {
 	ctx   context.Context //nolint:containedctx // context of the transaction
 	index *Index
 
+	buffers packBuffers
+
 	// words has those of this transaction's new calls; writing them one by one would be five times slower.
 	words   map[int64]string
 	replace map[int64]string // changed words of older calls
 	counts  map[count]int64  // changes of the counts
 	scores  map[int64]scoreSums
 
-	progress map[string]*wire.Progress // of the sessions in this transaction
+	progress map[string]*sessionProgress // of the sessions in this transaction
 
 	lastNumber int64 // the greatest number of a call; 0 until it is read
 	lastRan    int64 // the same for [Row.Ran]
 
 	// The fields below are set while the ledger is read.
 	generations fsm.Generations
-	results     map[string]*fsm.Entry // results that no call has taken, by the head that they build on
+	results     map[string]*parsedEntry // results that no call has taken, by the head that they build on
 	agents      map[string]registration
 	hasLog      bool // some calls are from the log of this machine, so a proof may have a row already
 }
@@ -92,7 +94,7 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 			replace:  map[int64]string{},
 			counts:   map[count]int64{},
 			scores:   map[int64]scoreSums{},
-			progress: map[string]*wire.Progress{},
+			progress: map[string]*sessionProgress{},
 		}
 		if err := run(w); err != nil {
 			return err
@@ -108,19 +110,23 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 	return nil
 }
 
-// flush writes the words, counts and scores at the end of the transaction.
+// flush writes the words, counts, scores and progress at the end of the transaction.
 func (w *Writer) flush() {
+	// FTS5 writes a new segment whenever a row's id is below that of the row before.
+	for _, ran := range slices.Sorted(maps.Keys(w.replace)) {
+		w.exec(`INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)`, ran, w.replace[ran])
+	}
 	for _, ran := range slices.Sorted(maps.Keys(w.words)) {
 		w.exec(`INSERT INTO words (rowid, text) VALUES (?, ?)`, ran, w.words[ran])
-	}
-	for ran, is := range w.replace {
-		w.exec(`INSERT OR REPLACE INTO words (rowid, text) VALUES (?, ?)`, ran, is)
 	}
 	for c, n := range w.counts {
 		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot,
 			c.agent, c.decision, c.rule, c.labels, c.trials, n)
 	}
 	w.flushScores()
+	for _, session := range w.progress {
+		w.endRun(session)
+	}
 }
 
 func (w *Writer) exec(query string, args ...any) {
@@ -210,12 +216,17 @@ func (w *Writer) otherHalf(r *Row) *Row {
 	if r == nil || r.Line == "" {
 		return nil
 	}
+
+	w.exec(indexLines)
 	other := w.find(sameLine, r.Line, r.AgentID, r.Entry != nil)
 	if other == nil || (other.Decision == wire.CallDenied) != (r.Decision == wire.CallDenied) {
 		return nil
 	}
 	return other
 }
+
+// indexLines runs when lines are first joined. A server has no log of calls, and never needs this index.
+const indexLines = `CREATE INDEX IF NOT EXISTS calls_line ON calls (line, agent, entry IS NULL) WHERE line IS NOT NULL`
 
 // sameLine must have no term that the index calls_line lacks, because an agent can name one line in any number of
 // proofs.
@@ -251,7 +262,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	w.lastRan = max(w.lastRan, r.Ran)
 
 	w.words[r.Ran] = wordsOf(r)
-	return w.save(r)
+	return w.save(r, insertCall)
 }
 
 // freeKey returns an unused [Row.Ran] in the millisecond in which a call ran. An agent can claim one millisecond for
@@ -272,7 +283,16 @@ func (w *Writer) freeKey(ran, arrived time.Time) int64 {
 	}
 }
 
-func (w *Writer) save(row *Row) error {
+// The statements of [Writer.save]. OR FAIL spares SQLite a journal for the statement. An error rolls back the whole
+// transaction anyway.
+const (
+	insertCall  = `INSERT OR FAIL` + intoCalls
+	replaceCall = `INSERT OR REPLACE` + intoCalls
+	intoCalls   = ` INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
+		?, CASE WHEN ?10 IS NOT NULL THEN nullif(?, '') END, nullif(?, ''))`
+)
+
+func (w *Writer) save(row *Row, statement string) error {
 	row.ID = row.Record
 	if row.ID == "" && row.Entry != nil {
 		row.ID = strconv.FormatInt(*row.Entry, 10)
@@ -291,11 +311,10 @@ func (w *Writer) save(row *Row) error {
 		row.Awaits = ""
 	}
 
-	packed, err := w.index.packer.pack(row)
+	packed, err := w.index.packer.pack(row, &w.buffers)
 	w.err = cmp.Or(w.err, err)
 
-	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?,
-		?, CASE WHEN ?10 IS NOT NULL THEN nullif(?, '') END, nullif(?, ''))`,
+	w.exec(statement,
 		row.Ran, row.Number, row.AgentID, row.Decision, packed, row.Entry, row.Record, row.Line,
 		short(row.Head), short(row.Awaits), ends, row.Replicas, wire.ShortID(cmp.Or(row.Request, row.Used)))
 	w.count(row, 1)
@@ -330,7 +349,7 @@ func (w *Writer) Change(r *Row, change func(*Row)) error {
 		}
 	}
 
-	return w.save(r)
+	return w.save(r, replaceCall)
 }
 
 // Join connects a call with its ledger entry. If the index has that entry as another call, Join merges the two.

@@ -16,6 +16,13 @@ func TestProofsOfOneLineAreNotScanned(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer x.Close()
+
+	// The first line of a log creates the index.
+	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+		succeeds(t, w.Add(time.Now(), &Row{Record: "id", Line: "line"}))
+		return w.JoinProof("id")
+	}))
+
 	var plan string
 	row := x.db.QueryRowContext(t.Context(), `EXPLAIN QUERY PLAN SELECT call FROM calls `+sameLine+` ORDER BY ran DESC LIMIT 1`, "line", "agent", true)
 	if err := row.Scan(new(int), new(int), new(int), &plan); err != nil || strings.Count(plan, "=?") != strings.Count(sameLine, "?") {
@@ -35,8 +42,8 @@ func TestEntriesAreNotScanned(t *testing.T) {
 		return []any{new(int), new(int), new(int), step}
 	})
 	plan := strings.Join(steps, "\n")
-	if err != nil || !strings.Contains(plan, "SEARCH entries USING PRIMARY KEY (scope=? AND class=? AND entry>? AND entry<?)") || strings.Count(plan, "B-TREE") != 1 {
-		t.Errorf("the plan is\n%s\n(%v), want a range of the primary key, and only the pages sorted", plan, err)
+	if err != nil || !strings.Contains(plan, "SEARCH entries USING PRIMARY KEY (scope=? AND class=? AND entry>? AND entry<?)") || strings.Contains(plan, "B-TREE") || strings.Contains(plan, "SCAN entries") {
+		t.Errorf("the plan is\n%s\n(%v), want a range of the primary key, and no sorting", plan, err)
 	}
 }
 
@@ -75,10 +82,10 @@ func TestATraceOnlySeeks(t *testing.T) {
 	defer x.Close()
 
 	for query, seeks := range map[string][]string{
-		progressBefore: {"(scope=? AND (time,entry)<(?,?))"},
-		samples:        {"(scope=? AND time<?)", "(scope=? AND time=? AND entry=?)"},
+		progressBefore: {"(scope=? AND (time,first)<(?,?))"},
+		samples:        {"(scope=? AND time<?)", "(scope=? AND time=? AND first=?)"},
 	} {
-		steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3}, func(step *string) []any {
+		steps, err := search(t.Context(), x, `EXPLAIN QUERY PLAN `+query, []any{1, 2, 3, 4}, func(step *string) []any {
 			return []any{new(int), new(int), new(int), step}
 		})
 		for _, seek := range seeks {

@@ -1,0 +1,222 @@
+package activity
+
+import (
+	"encoding/json"
+	"errors"
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func expectSameAnswers(t *testing.T, when string, got, want []string) {
+	t.Helper()
+	for i := range want {
+		if got[i] != want[i] {
+			t.Fatalf("%s, the index answers\n%s, want\n%s", when, got[i], want[i])
+		}
+	}
+}
+
+// TestRunsChangeNoAnswer compares the longest runs with those of an index that reads each step by itself.
+func TestRunsChangeNoAnswer(t *testing.T) {
+	const stride = 47
+	stepwise, atOnce := wantedIndex(t), wantedIndex(t)
+	l := newVariedLedger(t, 1, func(l Ledger) { readAll(t, stepwise, l) })
+	readAll(t, stepwise, l)
+	readAll(t, atOnce, l)
+	expectSameAnswers(t, "before pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
+
+	l.prune(t)
+	succeeds(t, stepwise.PruneBefore(t.Context(), cut))
+	succeeds(t, atOnce.PruneBefore(t.Context(), cut))
+	if valueOf(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, cut)) == 0 {
+		t.Fatal("the cut divides no run")
+	}
+	expectSameAnswers(t, "after pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
+}
+
+func TestEntriesAgreeWithAScan(t *testing.T) {
+	l := newVariedLedger(t, 2, func(Ledger) {})
+	x := wantedIndex(t)
+	readAll(t, x, l)
+
+	var all []wire.Entry
+	for _, entry := range allEntries(l.region, 0) {
+		all = append(all, Keys(entry))
+	}
+
+	allows := func(filter, value string) bool { return filter == "" || filter == value }
+	for _, q := range entryQueries(l.Size(), 13) {
+		var want []int64
+		for _, e := range all {
+			outcome := "accepted"
+			if e.Gate != "" {
+				outcome = "denied"
+			}
+			inScope := allows(q.Agent, e.AgentID) && allows(q.Session, e.Session)
+			inClass := allows(q.Action, e.Action) && allows(string(q.Gate), string(e.Gate)) && allows(q.Outcome, outcome)
+			if inScope && inClass && e.Index >= q.From && e.Index < q.Before {
+				want = append(want, e.Index)
+			}
+		}
+		if !q.OldestFirst {
+			slices.Reverse(want)
+		}
+		want = want[:min(len(want), q.Limit)]
+
+		if got := valueOf(x.Entries(t.Context(), q)); !slices.Equal(got, want) {
+			t.Fatalf("%+v finds %d, want %d", q, got, want)
+		}
+	}
+}
+
+// TestACurveHasTheLatestPointOfEachSample uses a session with one entry in each millisecond.
+func TestACurveHasTheLatestPointOfEachSample(t *testing.T) {
+	const entries = 5000
+	x := wantedIndex(t)
+	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+		session := w.progressOf("s", &fsm.Entry{})
+		for range entries {
+			session.latest.Index++
+			session.latest.Time++
+			w.extendRun(session)
+		}
+		return nil
+	}))
+
+	for _, duration := range []int64{0, 1, curveSteps - 1, curveSteps, curveSteps + 1, 1234, entries - 1} {
+		var got, want []int64
+		for step := range int64(curveSteps + 1) {
+			want = append(want, 1+duration*step/curveSteps)
+		}
+		want = slices.Compact(want)
+
+		for _, point := range valueOf(x.curve(t.Context(), scopeOf("", "s"), 1, duration)) {
+			got = append(got, point.Index)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the curve of %d ms has the entries %d, want %d", duration, got, want)
+		}
+	}
+}
+
+// FuzzRuns: a damaged row must cause a rebuild, and no panic.
+func FuzzRuns(f *testing.F) {
+	sums := wire.Progress{
+		TracePoint: wire.TracePoint{Index: 1, Time: 2, Belief: new(0.0), Tokens: math.MaxInt64},
+		Entries:    3, Calls: 4, Wasted: 5, Rollbacks: 6, Overspent: 7, Lowest: 0.5, LowestIndex: 8,
+		Lanes: wire.Lanes{"", "ab", ""},
+	}
+	run := appendProgress(appendProgress(nil, &sums), &wire.Progress{})
+
+	var decoded progressRun
+	if err := decoded.Scan(run); err != nil || !reflect.DeepEqual(decoded, progressRun{sums, {}}) {
+		f.Fatalf("the run is decoded as %+v (%v), want %+v and zeros", decoded, err, sums)
+	}
+	for end := range run {
+		f.Add(run[:end])
+	}
+	f.Add([]byte("70 9 2"))
+
+	f.Fuzz(func(t *testing.T, column []byte) {
+		_, entriesErr := appendRun(nil, string(column))
+		for _, err := range []error{entriesErr, new(progressRun).Scan(column), new(pointRun).Scan(column)} {
+			if err != nil && !unusable(err) {
+				t.Errorf("decoding %x: %v, want an error that causes a rebuild", column, err)
+			}
+		}
+	})
+}
+
+// downgrade converts an index to previousForm, and closes it.
+func downgrade(t *testing.T, x *Index) {
+	t.Helper()
+	type stored struct {
+		key, class int64
+		value      []byte
+	}
+	read := func(query string) []stored {
+		return valueOf(search(t.Context(), x, query, nil, func(s *stored) []any { return []any{&s.key, &s.class, &s.value} }))
+	}
+	calls := read(`SELECT ran, 0, call FROM calls`)
+	entries := read(`SELECT scope, class, entry || earlier FROM entries`)
+	progress := read(`SELECT scope, 0, sums FROM progress`)
+	encoder := valueOf(zstd.NewWriter(nil, zstd.WithEncoderDictRaw(0, []byte(dictionary))))
+
+	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+		w.exec(`PRAGMA user_version = 20; DROP TABLE entries; DROP TABLE progress;
+			CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
+			CREATE TABLE progress (scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER,
+				entries INTEGER, calls INTEGER, wasted INTEGER, rollbacks INTEGER, overspent INTEGER,
+				lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)) WITHOUT ROWID`)
+
+		for _, row := range calls {
+			text := valueOf(x.packer.dict.Decode(nil, row.value))
+			w.exec(`UPDATE calls SET call = ? WHERE ran = ?`, encoder.EncodeAll(text, nil), row.key)
+		}
+		for _, row := range entries {
+			for _, index := range valueOf(appendRun(nil, string(row.value))) {
+				w.exec(`INSERT INTO entries VALUES (?, ?, ?)`, row.key, row.class, index)
+			}
+		}
+		for _, row := range progress {
+			var run progressRun
+			succeeds(t, run.Scan(row.value))
+			for _, p := range run {
+				w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`, row.key, int64(p.Time), p.Index,
+					p.Belief, p.Tokens, p.Entries, p.Calls, p.Wasted, p.Rollbacks, p.Overspent, p.Lowest, p.LowestIndex,
+					string(valueOf(json.Marshal(p.Lanes))))
+			}
+		}
+		return nil
+	}))
+	succeeds(t, x.Close())
+}
+
+func TestAnUpgradeKeepsLoggedCalls(t *testing.T) {
+	const stride = 101
+	l := newVariedLedger(t, 1, func(Ledger) {})
+	old := wantedIndex(t)
+	logCall(t, old, "only-here", testregion.Start, nil)
+	readAll(t, old, l)
+	succeeds(t, old.TrackUnsent(t.Context()))
+	succeeds(t, old.MarkSent(t.Context(), valueOf(old.ListUnsent(t.Context(), false, -time.Hour, 10))))
+	want, wantUnsent := answersOf(t, old, l, stride), valueOf(old.CountUnsent(t.Context()))
+	downgrade(t, old)
+
+	for _, when := range []string{"after the upgrade", "after the next start"} {
+		x := valueOf(Open(t.Context(), old.path))
+		expectSameAnswers(t, when, answersOf(t, x, l, stride), want)
+		if unsent := valueOf(x.CountUnsent(t.Context())); unsent != wantUnsent {
+			t.Errorf("%s, %d calls are unsent, want %d", when, unsent, wantUnsent)
+		}
+		succeeds(t, x.Close())
+	}
+}
+
+func TestAnOldIndexWithoutLoggedCallsIsRebuilt(t *testing.T) {
+	l := newBusyLedger(t, 1, 1, func(*busyLedger) {})
+	old := wantedIndex(t)
+	readAll(t, old, l)
+	id := idsOf(t, old, "")[0]
+	downgrade(t, old)
+
+	x := valueOf(Open(t.Context(), old.path))
+	defer x.Close()
+	if _, err := x.Get(t.Context(), id); !errors.Is(err, ErrNotFound) {
+		t.Errorf("call %s before the rebuild: %v, want ErrNotFound", id, err)
+	}
+
+	readAll(t, x, l)
+	if _, err := x.Get(t.Context(), id); err != nil {
+		t.Errorf("call %s after the rebuild: %v", id, err)
+	}
+}
