@@ -165,9 +165,6 @@ func (v Value) Canonical() string {
 	return v.text
 }
 
-// Contains reports whether part occurs in the canonical form.
-func (v Value) Contains(part string) bool { return strings.Contains(v.text, part) }
-
 // MarshalJSON returns the canonical form.
 func (v Value) MarshalJSON() ([]byte, error) { return v.AppendCanonical(nil), nil }
 

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 21               // version of the tables; see [Index.upgrade] for an index with another one
+	formVersion   = 21               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -107,8 +107,7 @@ type Index struct {
 	changed chan struct{} // closed by the next change
 }
 
-// Open opens the index in a file. It creates a new one if the file is missing or damaged. An index of another
-// version is upgraded or replaced.
+// Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
 func Open(ctx context.Context, path string) (*Index, error) {
 	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
 	return openSource(ctx, path, "file:"+escaped+"?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
@@ -242,9 +241,7 @@ func (x *Index) connect(ctx context.Context) error {
 				return err
 			}
 		} else if version != formVersion {
-			if err := x.upgrade(ctx, version); err != nil {
-				return err
-			}
+			return errOtherForm
 		}
 
 		return x.createUnsent(ctx)

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -134,89 +132,4 @@ func FuzzRuns(f *testing.F) {
 			}
 		}
 	})
-}
-
-// downgrade converts an index to previousForm, and closes it.
-func downgrade(t *testing.T, x *Index) {
-	t.Helper()
-	type stored struct {
-		key, class int64
-		value      []byte
-	}
-	read := func(query string) []stored {
-		return valueOf(search(t.Context(), x, query, nil, func(s *stored) []any { return []any{&s.key, &s.class, &s.value} }))
-	}
-	calls := read(`SELECT ran, 0, call FROM calls`)
-	entries := read(`SELECT scope, class, entry || earlier FROM entries`)
-	progress := read(`SELECT scope, 0, sums FROM progress`)
-	encoder := valueOf(zstd.NewWriter(nil, zstd.WithEncoderDictRaw(0, []byte(dictionary))))
-
-	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
-		w.exec(`PRAGMA user_version = 20; DROP TABLE entries; DROP TABLE progress;
-			CREATE TABLE entries (scope INTEGER, class INTEGER, entry INTEGER, PRIMARY KEY (scope, class, entry)) WITHOUT ROWID;
-			CREATE TABLE progress (scope INTEGER, time INTEGER, entry INTEGER, belief REAL, tokens INTEGER,
-				entries INTEGER, calls INTEGER, wasted INTEGER, rollbacks INTEGER, overspent INTEGER,
-				lowest REAL, lowest_entry INTEGER, lanes TEXT, PRIMARY KEY (scope, time, entry)) WITHOUT ROWID`)
-
-		for _, row := range calls {
-			text := valueOf(x.packer.dict.Decode(nil, row.value))
-			w.exec(`UPDATE calls SET call = ? WHERE ran = ?`, encoder.EncodeAll(text, nil), row.key)
-		}
-		for _, row := range entries {
-			for _, index := range valueOf(appendRun(nil, string(row.value))) {
-				w.exec(`INSERT INTO entries VALUES (?, ?, ?)`, row.key, row.class, index)
-			}
-		}
-		for _, row := range progress {
-			var run progressRun
-			succeeds(t, run.Scan(row.value))
-			for _, p := range run {
-				w.exec(`INSERT INTO progress VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)`, row.key, int64(p.Time), p.Index,
-					p.Belief, p.Tokens, p.Entries, p.Calls, p.Wasted, p.Rollbacks, p.Overspent, p.Lowest, p.LowestIndex,
-					string(valueOf(json.Marshal(p.Lanes))))
-			}
-		}
-		return nil
-	}))
-	succeeds(t, x.Close())
-}
-
-func TestAnUpgradeKeepsLoggedCalls(t *testing.T) {
-	const stride = 101
-	l := newVariedLedger(t, 1, func(Ledger) {})
-	old := wantedIndex(t)
-	logCall(t, old, "only-here", testregion.Start, nil)
-	readAll(t, old, l)
-	succeeds(t, old.TrackUnsent(t.Context()))
-	succeeds(t, old.MarkSent(t.Context(), valueOf(old.ListUnsent(t.Context(), false, -time.Hour, 10))))
-	want, wantUnsent := answersOf(t, old, l, stride), valueOf(old.CountUnsent(t.Context()))
-	downgrade(t, old)
-
-	for _, when := range []string{"after the upgrade", "after the next start"} {
-		x := valueOf(Open(t.Context(), old.path))
-		expectSameAnswers(t, when, answersOf(t, x, l, stride), want)
-		if unsent := valueOf(x.CountUnsent(t.Context())); unsent != wantUnsent {
-			t.Errorf("%s, %d calls are unsent, want %d", when, unsent, wantUnsent)
-		}
-		succeeds(t, x.Close())
-	}
-}
-
-func TestAnOldIndexWithoutLoggedCallsIsRebuilt(t *testing.T) {
-	l := newBusyLedger(t, 1, 1, func(*busyLedger) {})
-	old := wantedIndex(t)
-	readAll(t, old, l)
-	id := idsOf(t, old, "")[0]
-	downgrade(t, old)
-
-	x := valueOf(Open(t.Context(), old.path))
-	defer x.Close()
-	if _, err := x.Get(t.Context(), id); !errors.Is(err, ErrNotFound) {
-		t.Errorf("call %s before the rebuild: %v, want ErrNotFound", id, err)
-	}
-
-	readAll(t, x, l)
-	if _, err := x.Get(t.Context(), id); err != nil {
-		t.Errorf("call %s after the rebuild: %v", id, err)
-	}
 }

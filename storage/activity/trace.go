@@ -13,19 +13,17 @@ import (
 
 // Each entry of a session has the sums up to it. So a page of a long session needs none of the entries before it.
 // A row has a run: the sums of consecutive entries of a session, from one transaction.
-const traceSchema = progressSchema + `
+const traceSchema = `
 -- where the newest session begins, for an id that was opened again after its session had expired
 CREATE TABLE reopened (scope INTEGER PRIMARY KEY, time INTEGER NOT NULL, entry INTEGER NOT NULL);
-`
-
-const progressSchema = `
 CREATE TABLE progress (
 	scope INTEGER,
 	time  INTEGER, first INTEGER, -- of the run's first entry
 	entry INTEGER,                -- its last entry
 	sums  BLOB,                   -- see appendProgress
 	PRIMARY KEY (scope, time, first)
-) WITHOUT ROWID;`
+) WITHOUT ROWID;
+`
 
 // progressBefore selects the last run that begins before an entry.
 const progressBefore = `SELECT sums FROM progress
