@@ -4,10 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
 
-	"github.com/klauspost/compress/flate"
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/bizra/bizra/p2p"
 )
@@ -15,13 +14,20 @@ import (
 // Each frame is compressed by itself, so that all followers at one position share the work, and an idle stream needs
 // no memory.
 
-const (
-	compressedEntriesMin = 4 // fewer entries have too little in common
-	compressionLevel     = 4
-)
+const compressedEntriesMin = 4 // fewer entries have too little in common
 
 //nolint:gochecknoglobals // Scratch memory of about 1 MiB each, which the nodes of a simulation must share.
 var compressors sync.Pool
+
+func newCompressor() (*zstd.Encoder, error) {
+	return zstd.NewWriter(nil,
+		zstd.WithEncoderLevel(zstd.SpeedFastest),
+		zstd.WithEncoderConcurrency(1), // starts no goroutine
+		zstd.WithWindowSize(frameEntriesBytes),
+		zstd.WithLowerEncoderMem(true),
+		zstd.WithEncoderCRC(false), // the transport authenticates every byte
+	)
+}
 
 // compress prepares the form in which a frame's entries are sent. Call it before the frame is shared.
 func (f *frame) compress() error {
@@ -34,16 +40,17 @@ func (f *frame) compress() error {
 		return err
 	}
 
-	w, ok := compressors.Get().(*flate.Writer)
+	w, ok := compressors.Get().(*zstd.Encoder)
 	if !ok {
-		if w, err = flate.NewWriter(nil, compressionLevel); err != nil {
+		if w, err = newCompressor(); err != nil {
 			return err
 		}
 	}
 	defer compressors.Put(w)
 
+	// EncodeAll would create a channel, which ties a pooled encoder to one simulation's synctest bubble.
 	var out bytes.Buffer
-	w.Reset(&out)
+	w.ResetContentSize(&out, int64(len(plain)))
 	_, err = w.Write(plain)
 	if err := errors.Join(err, w.Close()); err != nil {
 		return err
@@ -73,12 +80,16 @@ func (f *frame) unpack() error {
 		return fmt.Errorf("%w: a frame with both plain and compressed entries", ErrMalformed)
 	}
 
-	plain, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(f.Compressed)), FrameBytesMax+1))
+	// The peer may be Byzantine, so it must not choose how much memory its frame takes.
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(FrameBytesMax))
+	if err != nil {
+		return err
+	}
+	defer decoder.Close()
+
+	plain, err := decoder.DecodeAll(f.Compressed, nil)
 	if err != nil {
 		return fmt.Errorf("%w: compressed entries: %w", ErrMalformed, err)
-	}
-	if len(plain) > FrameBytesMax {
-		return fmt.Errorf("%w: compressed entries of more than %d bytes", ErrMalformed, FrameBytesMax)
 	}
 	if err := p2p.Unmarshal(plain, &f.Entries); err != nil {
 		return err

@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"reflect"
+	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/bizra/bizra/fsm/ledger"
 )
@@ -63,6 +66,39 @@ func TestBadCompressedFrames(t *testing.T) {
 	} {
 		if _, err := readFrame(bytes.NewReader(encoded(t, fr))); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %v, want ErrMalformed", name, err)
+		}
+	}
+}
+
+// A zstd stream need not declare its size, and may consist of many parts that are each within the limit.
+func TestCompressionBombTakesLittleMemory(t *testing.T) {
+	zeros := func(size int) []byte {
+		var out bytes.Buffer
+		w, err := newCompressor()
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Reset(&out)
+		w.Write(make([]byte, size))
+		w.Close()
+		return out.Bytes()
+	}
+
+	for name, bomb := range map[string][]byte{
+		"one byte too many": zeros(FrameBytesMax + 1),
+		"undeclared size":   zeros(64 * FrameBytesMax),
+		"many parts":        bytes.Repeat(zeros(FrameBytesMax), 64),
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		err := (&frame{Kind: frameEntries, Compressed: bomb}).unpack()
+		runtime.ReadMemStats(&after)
+
+		if !errors.Is(err, ErrMalformed) || !errors.Is(err, zstd.ErrDecoderSizeExceeded) {
+			t.Errorf("%s: got %v, want ErrMalformed because of the size", name, err)
+		}
+		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 16*FrameBytesMax {
+			t.Errorf("%s: allocated %d bytes in total, want at most %d", name, allocated, 16*FrameBytesMax)
 		}
 	}
 }

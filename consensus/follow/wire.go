@@ -132,7 +132,7 @@ type frame struct {
 	// AheadMillis is how far TimeMillis is ahead of the clock of the leader that made the entry.
 	AheadMillis int64 `cbor:"14,keyasint,omitempty"`
 
-	Compressed []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: DEFLATE of their CBOR
+	Compressed []byte     `cbor:"15,keyasint,omitempty"` // sent instead of Entries: zstd of their CBOR
 	Part       *filePart  `cbor:"16,keyasint,omitempty"`
 	Batch      *wireBatch `cbor:"17,keyasint,omitempty"`
 }
