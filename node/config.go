@@ -116,7 +116,7 @@ func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	c.Env = cmp.Or(c.Env, OSEnv())
 	if c.Memo.OpenEntries == nil {
-		c.Memo.OpenEntries = follow.ParseEntries
+		c.Memo.OpenEntries = follow.NewEntryParser()
 	}
 	if c.Memo.OpenStatement == nil {
 		c.Memo.OpenStatement = attest.Open
@@ -186,7 +186,7 @@ type Env interface {
 // Memo replaces functions by versions that share their results between the nodes of one process. The simulator uses it.
 // Each field may be nil.
 type Memo struct {
-	OpenEntries   follow.OpenEntries                                            // [follow.ParseEntries]
+	OpenEntries   follow.OpenEntries                                            // [follow.NewEntryParser]
 	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
 	Directory     func(*federation.Document) *p2p.Directory                     // [p2p.NewDirectory]
 	Verify        members.Verify                                                // [members.Config.Verify]

@@ -83,8 +83,21 @@ func (in *frameReader) next() *arrival {
 // arguments nor results may be changed.
 type OpenEntries func(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error)
 
-// ParseEntries is the default [OpenEntries].
+// NewEntryParser returns the default [OpenEntries]. It keeps the senders' prepared public keys from frame to frame,
+// because most senders occur only once or twice in each. It is safe for concurrent use.
+func NewEntryParser() OpenEntries {
+	verifier := pci.NewVerifier()
+	return func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
+		return parseEntries(verifier, entries, verify)
+	}
+}
+
+// ParseEntries is an [OpenEntries] that keeps nothing between calls.
 func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
+	return parseEntries(pci.NewVerifier(), entries, verify)
+}
+
+func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
 	parsed = make([]*fsm.Entry, 0, len(entries))
 	for _, b := range entries {
 		e, err := fsm.ParseToExecute(b)
@@ -96,7 +109,7 @@ func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int,
 	}
 
 	if verify {
-		if at, err := checkSignatures(parsed); err != nil {
+		if at, err := checkSignatures(verifier, parsed); err != nil {
 			return parsed, at, err
 		}
 	}
@@ -104,7 +117,7 @@ func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int,
 	return parsed, len(parsed), flaw
 }
 
-func checkSignatures(parsed []*fsm.Entry) (at int, err error) {
+func checkSignatures(verifier *pci.Verifier, parsed []*fsm.Entry) (at int, err error) {
 	envelopes := make([]*pci.Envelope, 0, len(parsed))
 	index := make([]int, 0, len(parsed))
 	for i, e := range parsed {
@@ -114,7 +127,7 @@ func checkSignatures(parsed []*fsm.Entry) (at int, err error) {
 		}
 	}
 
-	for i, err := range pci.VerifyBatch(envelopes) {
+	for i, err := range verifier.VerifyBatch(envelopes) {
 		if err != nil {
 			return index[i], fmt.Errorf("%w: %w", errSignature, err)
 		}
