@@ -98,16 +98,20 @@ func TestReport(t *testing.T) {
 	if one.Etcd.Rate != 100 || one.Etcd.RateMin != 90 || one.Etcd.RateMax != 140 || one.Bizra.Rate != 250 || one.RateRatio != 2.5 || one.P50Ratio != 1.75 {
 		t.Errorf("the first load is %+v, want the medians 100 and 250, and the ratios 2.5 and 1.75", one)
 	}
-	if many.RateRatio != 0.5 || many.PutsRatio != 5 || r.Loads[2].RateRatio != 0 {
+	if many.RateRatio != 0.5 || r.Loads[2].RateRatio != 0 {
 		t.Errorf("%+v and %+v", many, r.Loads[2])
 	}
 
 	var text strings.Builder
-	if err := r.table(&text); err != nil || !strings.Contains(text.String(), "50 %") || !strings.Contains(text.String(), "5.00") {
+	if err := r.table(&text); err != nil || !strings.Contains(text.String(), "50 %") || !strings.Contains(text.String(), "1.75") {
 		t.Errorf("the table lacks the spread or the ratio (%v):\n%s", err, text.String())
 	}
-	if got := text.String(); !strings.Contains(got, "cometbft transactions/s") || !strings.Contains(got, "12.50") || strings.Contains(got, "tessera") {
-		t.Errorf("want a ratio to CometBFT of 12.50 and no column of Tessera:\n%s", got)
+	if got := text.String(); !strings.Contains(got, "cometbft") || !strings.Contains(got, "12.50") || strings.Contains(got, "tessera") {
+		t.Errorf("want a ratio to CometBFT of 12.50 and no row of Tessera:\n%s", got)
+	}
+
+	if got := strings.Join(strings.Fields(text.String()), " "); !strings.Contains(got, "one bizra 250 125 ") {
+		t.Errorf("want 125 tool calls beside 250 transitions:\n%s", text.String())
 	}
 
 	path := t.TempDir() + "/bench.json"
@@ -119,32 +123,28 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestAims(t *testing.T) {
-	at := func(rate float64) series { return series{Rounds: []measured{{Rate: rate}}} }
-	r := report{Loads: []*compared{
-		{load: load{Clients: 64, PerRequest: 1}, Etcd: at(500), Bizra: at(9000)},
-		{load: load{Setup: setupPlain, Clients: clientsMax, PerRequest: 1}, Etcd: at(400), Bizra: at(400)},
-		{load: load{Clients: 64, PerRequest: 64}, Etcd: at(9000), Bizra: at(1250)},
-		{load: load{Clients: 16, PerRequest: 512, Chained: true}, Bizra: at(1100)},
-		{load: load{Clients: 1, PerRequest: 512, Chained: true}, Bizra: at(600)},
-	}}
-
-	r.finish()
-	var text strings.Builder
-	err := r.table(&text)
-	for _, want := range []string{
-		"at least 0.50, measured 0.48: MISSED", "at least 1.00, measured 1.00: met",
-		"at least 2.00, measured 2.50: met",
+func TestTargets(t *testing.T) {
+	at := func(n float64) series { return series{Rounds: []measured{{Rate: n, P50: n}}} }
+	one := load{Setup: setupDefaults, Clients: 1}
+	for _, c := range []struct {
+		results compared
+		want    string
+	}{
+		{compared{load: one, Etcd: at(10), Bizra: at(22)}, "at most 2.20, measured 2.20: met"},
+		{compared{load: one, Etcd: at(10), Bizra: at(23)}, "at most 2.20, measured 2.30: MISSED"},
+		{compared{load: one, Bizra: at(23)}, ""},
+		{compared{load: load{Setup: setupFinality1}, Comet: at(10), Bizra: at(10)}, "at least 1.00, measured 1.00: met"},
+		{compared{load: load{Setup: setupFinality1}, Comet: at(10), Bizra: at(9)}, "at least 1.00, measured 0.90: MISSED"},
+		{compared{load: load{Setup: setupFinality3}, Comet: at(10), Bizra: at(9)}, ""},
 	} {
-		if err != nil || !strings.Contains(text.String(), want) {
-			t.Errorf("want %q (%v):\n%s", want, err, text.String())
-		}
-	}
+		r := report{Loads: []*compared{&c.results}}
+		r.finish()
 
-	r.Loads = r.Loads[3:]
-	r.finish()
-	if len(r.Aims) != 1 {
-		t.Errorf("without etcd, the aims are %+v, want only that of one session", r.Aims)
+		var text strings.Builder
+		err := r.table(&text)
+		if err != nil || !strings.Contains(text.String(), c.want) || (c.want == "") != (len(r.Targets) == 0) {
+			t.Errorf("want the target %q (%v):\n%s", c.want, err, text.String())
+		}
 	}
 }
 
@@ -181,7 +181,7 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// Each system except the region starts, has exactly the acknowledged operations, and leaves no process behind.
+// Each system that runs beside one region starts, has exactly the acknowledged operations, and leaves no process behind.
 func TestSystems(t *testing.T) {
 	key, err := pci.GenerateKey()
 	if err != nil {
@@ -189,7 +189,7 @@ func TestSystems(t *testing.T) {
 	}
 
 	b := bench{
-		options: options{etcd: true, tessera: true, comet: true, bound: true},
+		options: options{etcd: true, tessera: true, bound: true},
 		setup:   setupPlain,
 		region: &region{
 			agents: []client.Sender{{Key: key, AgentID: "alice"}},
@@ -318,7 +318,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 				{ada.Walk("s1", head), ada.Walk("s2", head)},
 				{ada.Walk("chained", head)},
 			} {
-				err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
+				_, err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
 				if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("%d sessions: error %v, want %q", len(sessions), err, c.want)
 				}

@@ -14,16 +14,21 @@ type caller []*workload.Walk
 
 // step continues every session by a chain of steps, all in one request. It fails unless each receipt is that of an
 // accepted transition that FATE has judged. The steps are signed just before they are sent, as real clients do, because
-// envelopes expire.
-func (c caller) step(ctx context.Context, sdk *client.Client, l load) error {
-	_, err := workload.Continue(ctx, l.PerRequest/len(c), c, func(envelopes [][]byte) ([]client.ProofResult, error) {
+// envelopes expire. It returns the highest index of their ledger entries.
+func (c caller) step(ctx context.Context, sdk *client.Client, l load) (last int64, err error) {
+	send := func(envelopes [][]byte) ([]client.ProofResult, error) {
 		if len(envelopes) > 1 {
 			return sdk.SubmitAll(ctx, envelopes)
 		}
 		r, err := sdk.Submit(ctx, envelopes[0])
 		return []client.ProofResult{{Receipt: r}}, err
-	})
-	return err
+	}
+
+	acked, err := workload.Continue(ctx, l.PerRequest/len(c), c, send)
+	for i := range acked {
+		last = max(last, *acked[i].Receipt.Index)
+	}
+	return last, err
 }
 
 // sign returns the body of a request with n steps.

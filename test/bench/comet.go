@@ -8,46 +8,62 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/cometbft/cometbft/config"
+	"github.com/cometbft/cometbft/crypto/ed25519"
 	"github.com/cometbft/cometbft/libs/log"
 	"github.com/cometbft/cometbft/node"
 	"github.com/cometbft/cometbft/p2p"
 	"github.com/cometbft/cometbft/privval"
+	"github.com/cometbft/cometbft/proxy"
 	rpcclient "github.com/cometbft/cometbft/rpc/client/http"
 	coretypes "github.com/cometbft/cometbft/rpc/core/types"
 	"github.com/cometbft/cometbft/types"
 )
 
 const (
-	validatorsCount  = 4 // the smallest chain that tolerates a lying validator
-	transactionBytes = 900
+	validatorsCount = 4    // the smallest chain that tolerates a lying validator
+	valueBytes      = 1400 // with key and signature, about as long as an envelope
 )
 
 // cometCommand is this program's first argument if it runs as a validator of CometBFT.
 const cometCommand = "cometbft"
 
-// comet is a chain that runs CometBFT's example application, a key-value store. Each validator is a process.
+// comet runs a new chain in each round. A chain without mempool gossip keeps making empty blocks, which would take CPU
+// time from the other systems during their turns.
 type comet struct {
+	*chain // nil between rounds
+	dir    string
+}
+
+// chain is a CometBFT chain that runs a [signedStore]. Each validator is a process.
+type chain struct {
 	servers
 	clients      []*rpcclient.HTTP // one for each validator
-	value        []byte
-	transactions int64 // acknowledged
+	requests     []inclusion       // by number
+	transactions int               // of all requests
 
-	waiting sync.Map        // from the key of a transaction to the chan struct{} of its request
+	watcher sync.WaitGroup
 	watched context.Context // ends when watch does, with the reason as its cause
 	unwatch context.CancelCauseFunc
 }
 
-// validatorConfig returns a validator's settings. By default, a validator waits a second after each block, and up to
-// 100 ms before it sends. Here it has the timers of CometBFT's own tests, and limits that no load reaches. Syncing
-// keeps its defaults.
+// inclusion tracks the transactions of one request. The watcher owns it until done is closed.
+type inclusion struct {
+	missing int       // transactions that are in no block yet
+	at      time.Time // when the block with the last one was reported
+	done    chan struct{}
+}
+
+// validatorConfig returns a validator's settings. By default, a validator waits a second after each block. Here it
+// starts the next one at once, and has limits that no load reaches. Syncing keeps its defaults.
 func validatorConfig(home, peerAddress, rpcAddress, peers string) *config.Config {
 	c := config.DefaultConfig().SetRoot(home)
-	c.ProxyApp = "persistent_kvstore"
+	c.Storage.DiscardABCIResponses = true
 	c.TxIndex.Indexer = "null"
 	c.P2P.ListenAddress = "tcp://" + peerAddress
 	c.RPC.ListenAddress = "tcp://" + rpcAddress
@@ -59,8 +75,7 @@ func validatorConfig(home, peerAddress, rpcAddress, peers string) *config.Config
 	c.P2P.AddrBookStrict = false
 	c.P2P.SendRate = 1 << 30
 	c.P2P.RecvRate = 1 << 30
-	c.P2P.FlushThrottleTimeout = 10 * time.Millisecond
-	c.Consensus.PeerGossipSleepDuration = 5 * time.Millisecond
+	c.P2P.MaxPacketMsgPayloadSize = 64 << 10
 	c.Consensus.TimeoutCommit = 0
 	c.Consensus.SkipTimeoutCommit = true
 	c.Consensus.CreateEmptyBlocks = false
@@ -71,14 +86,50 @@ func validatorConfig(home, peerAddress, rpcAddress, peers string) *config.Config
 	return c
 }
 
-// beValidator runs a validator until the process is killed.
-func beValidator(args []string) error {
-	if len(args) != 4 {
-		return fmt.Errorf("arguments %q: want a home, two addresses and the peers", args)
+// No setting is the fastest for all loads, so each load gets the one that suits it.
+const (
+	tuningRate    = "rate"
+	tuningLatency = "latency"
+)
+
+// tune sets mempool gossip and the two delays before a validator sends, which are 100 ms by default.
+func tune(cfg *config.Config, tuning string) {
+	// Gossip stays on, because it brings a transaction into the very next block.
+	if tuning == tuningLatency {
+		cfg.P2P.FlushThrottleTimeout = time.Millisecond
+		cfg.Consensus.PeerGossipSleepDuration = time.Millisecond
+		return
 	}
 
+	cfg.P2P.FlushThrottleTimeout = 10 * time.Millisecond
+	cfg.Consensus.PeerGossipSleepDuration = 5 * time.Millisecond
+
+	// Without gossip, a transaction takes about a third less CPU time. But a validator then proposes only what its own
+	// clients send, so it must pass its turn on if it has nothing.
+	cfg.Mempool.Broadcast = false
+	cfg.Consensus.CreateEmptyBlocksInterval = time.Millisecond
+}
+
+// beValidator runs a validator until the process is killed.
+func beValidator(args []string) error {
+	if len(args) != 5 {
+		return fmt.Errorf("arguments %q: want a home, two addresses, the peers, and a tuning", args)
+	}
+
+	cfg := validatorConfig(args[0], args[1], args[2], args[3])
+	tune(cfg, args[4])
+
+	db, err1 := config.DefaultDBProvider(&config.DBContext{ID: "app", Config: cfg})
+	nodeKey, err2 := p2p.LoadNodeKey(cfg.NodeKeyFile())
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+
+	signer := privval.LoadFilePV(cfg.PrivValidatorKeyFile(), cfg.PrivValidatorStateFile())
+	app := proxy.NewConnSyncLocalClientCreator(&signedStore{db: db}) // the mempool does not wait for consensus calls
 	logger := log.NewFilter(log.NewTMLogger(log.NewSyncWriter(os.Stderr)), log.AllowError())
-	n, err := node.DefaultNewNode(validatorConfig(args[0], args[1], args[2], args[3]), logger)
+	n, err := node.NewNode(cfg, signer, nodeKey, app, node.DefaultGenesisDocProviderFunc(cfg),
+		config.DefaultDBProvider, node.DefaultMetricsProvider(cfg.Instrumentation), logger)
 	if err != nil {
 		return err
 	}
@@ -90,13 +141,17 @@ func beValidator(args []string) error {
 	return errors.New("the validator has stopped")
 }
 
-// startComet creates a chain in a folder and waits until all validators have its first block.
-func startComet(ctx context.Context, dir string) (_ *comet, err error) {
-	chain := &comet{value: bytes.Repeat([]byte{'v'}, transactionBytes)}
-	chain.watched, chain.unwatch = context.WithCancelCause(ctx)
+// startChain creates a chain in a folder and waits until all validators have its first block.
+func startChain(ctx context.Context, dir string, work load) (_ *chain, err error) {
+	started := &chain{requests: make([]inclusion, work.Requests)}
+	for n := range started.requests {
+		started.requests[n] = inclusion{missing: work.PerRequest, done: make(chan struct{})}
+	}
+
+	started.watched, started.unwatch = context.WithCancelCause(ctx)
 	defer func() {
 		if err != nil {
-			chain.close()
+			started.close()
 		}
 	}()
 
@@ -112,13 +167,18 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 		return nil, err
 	}
 
+	tuning := tuningRate
+	if work.AwaitsFinality {
+		tuning = tuningLatency
+	}
+
 	for i, home := range homes {
-		v, err := start(ctx, home+".log", cometCommand, home, forPeers[i], forClients[i], peers)
+		v, err := start(ctx, home+".log", cometCommand, home, forPeers[i], forClients[i], peers, tuning)
 		if err != nil {
 			return nil, err
 		}
 
-		chain.servers = append(chain.servers, v)
+		started.servers = append(started.servers, v)
 
 		// The client's default transport would open a new connection for most requests. A validator closes a connection
 		// that is idle for 10 s. The client closes it earlier, because a request that is sent just then would fail.
@@ -129,15 +189,15 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("connect to CometBFT: %w", err)
 		}
-		chain.clients = append(chain.clients, client)
+		started.clients = append(started.clients, client)
 	}
 
-	if err := chain.settle(ctx); err != nil {
+	if err := started.settle(ctx); err != nil {
 		return nil, err
 	}
 
-	err = chain.watch()
-	return chain, err
+	err = started.watch()
+	return started, err
 }
 
 // foundChain creates the validators' homes, each with its keys, and all with the same initial state.
@@ -183,19 +243,19 @@ func foundChain(dir string, addresses []string) (homes []string, peers string, e
 	return homes, strings.Join(ids, ","), nil
 }
 
-// watch reads each new block and notifies the requests whose transactions it contains.
-func (c *comet) watch() error {
+// watch notifies the requests whose transactions are in each new block.
+func (c *chain) watch() error {
 	client := c.clients[0]
 	if err := client.Start(); err != nil {
 		return fmt.Errorf("watch CometBFT's blocks: %w", err)
 	}
 
-	blocks, err := client.Subscribe(c.watched, "bench", types.EventQueryNewBlockHeader.String(), 1000)
+	blocks, err := client.Subscribe(c.watched, "bench", types.EventQueryNewBlockEvents.String(), 1000)
 	if err != nil {
 		return fmt.Errorf("watch CometBFT's blocks: %w", err)
 	}
 
-	go func() {
+	c.watcher.Go(func() {
 		for c.watched.Err() == nil {
 			select {
 			case b := <-blocks:
@@ -205,63 +265,77 @@ func (c *comet) watch() error {
 			case <-c.watched.Done():
 			}
 		}
-	}()
+	})
 
 	return nil
 }
 
-func (c *comet) notify(e coretypes.ResultEvent) error {
-	header, ok := e.Data.(types.EventDataNewBlockHeader)
+func (c *chain) notify(e coretypes.ResultEvent) error {
+	block, ok := e.Data.(types.EventDataNewBlockEvents)
 	if !ok {
 		return fmt.Errorf("watch CometBFT's blocks: %T", e.Data)
 	}
 
-	b, err := c.clients[0].Block(c.watched, &header.Header.Height)
-	if err != nil {
-		return fmt.Errorf("read a block of CometBFT: %w", err)
-	}
+	now := time.Now()
+	for key := range strings.FieldsSeq(block.Events[0].Attributes[0].Value) {
+		number, _, _ := strings.Cut(key, "/")
+		n, err := strconv.Atoi(number)
+		if err != nil {
+			return fmt.Errorf("read a key in CometBFT's block: %w", err)
+		}
 
-	for _, tx := range b.Block.Txs {
-		key, _, _ := bytes.Cut(tx, []byte{'='})
-		in, _ := c.waiting.LoadAndDelete(string(key))
-		if in, ok := in.(chan struct{}); ok {
-			in <- struct{}{}
+		request := &c.requests[n]
+		request.missing--
+		if request.missing == 0 {
+			request.at = now
+			close(request.done)
 		}
 	}
 
 	return nil
 }
 
-// ask sends transactions to one of the validators and waits until all are in a block.
-func (c *comet) ask(_ context.Context, l load, round int) (ask, error) {
-	c.transactions += int64(l.Requests * l.PerRequest)
+func (c *chain) awaitFinal(ctx context.Context, n int) (time.Time, error) {
+	select {
+	case <-c.requests[n].done:
+		return c.requests[n].at, nil
+	case <-c.watched.Done():
+		return time.Time{}, context.Cause(c.watched)
+	case <-ctx.Done():
+		return time.Time{}, fmt.Errorf("wait for a block: %w", ctx.Err())
+	}
+}
+
+// ask starts a chain. A request signs its transactions, and ends when they are in one validator's mempool.
+func (c *comet) ask(ctx context.Context, work load, _ int) (_ ask, err error) {
+	if err := os.RemoveAll(c.dir); err != nil {
+		return nil, fmt.Errorf("remove the previous chain: %w", err)
+	}
+	if c.chain, err = startChain(ctx, c.dir, work); err != nil {
+		return nil, err
+	}
+	c.transactions = work.Requests * work.PerRequest
+
+	value := bytes.Repeat([]byte{'v'}, valueBytes)
+	signers := make([]ed25519.PrivKey, agentsCount)
+	for i := range signers {
+		signers[i] = ed25519.GenPrivKey()
+	}
+
 	return func(ctx context.Context, client, n int) error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 
-		in := make(chan struct{}, l.PerRequest)
-		txs := make([]types.Tx, l.PerRequest)
+		txs := make([]types.Tx, work.PerRequest)
 		for i := range txs {
-			key := fmt.Sprintf("%d/%d/%d/%d", round, l.Clients, n, i)
-			c.waiting.Store(key, in)
-			txs[i] = append([]byte(key+"="), c.value...)
-		}
-
-		if err := send(ctx, c.clients[client%len(c.clients)], txs); err != nil {
-			return err
-		}
-
-		for i := range txs {
-			select {
-			case <-in:
-			case <-c.watched.Done():
-				return context.Cause(c.watched)
-			case <-ctx.Done():
-				return fmt.Errorf("wait for blocks with %d transactions, %d came: %w", len(txs), i, ctx.Err())
+			tx, err := signTransaction(signers[client%len(signers)], fmt.Sprintf("%d/%d", n, i), value)
+			if err != nil {
+				return err
 			}
+			txs[i] = types.Tx(tx)
 		}
 
-		return nil
+		return send(ctx, c.clients[client%len(c.clients)], txs)
 	}, nil
 }
 
@@ -297,9 +371,9 @@ func send(ctx context.Context, to *rpcclient.HTTP, txs []types.Tx) error {
 }
 
 // settle waits until every validator has executed exactly the transactions that were acknowledged.
-func (c *comet) settle(ctx context.Context) error {
+func (c *chain) settle(ctx context.Context) error {
 	return await(ctx, "CometBFT's validators to have the same transactions", func(ctx context.Context) error {
-		want := fmt.Sprintf(`{"size":%d}`, c.transactions)
+		want := strconv.Itoa(c.transactions)
 		for i, client := range c.clients {
 			info, err := client.ABCIInfo(ctx)
 			if err != nil {
@@ -315,8 +389,17 @@ func (c *comet) settle(ctx context.Context) error {
 	})
 }
 
+// close stops the current chain, if there is one.
 func (c *comet) close() {
+	if c.chain != nil {
+		c.chain.close()
+		c.chain = nil
+	}
+}
+
+func (c *chain) close() {
 	c.unwatch(errors.New("the chain is closed"))
+	c.watcher.Wait()
 	if len(c.clients) > 0 && c.clients[0].IsRunning() {
 		_ = c.clients[0].Stop() // no requests are pending
 	}

@@ -23,8 +23,11 @@ type load struct {
 	Chained bool `json:"chained,omitempty"`
 	// OwnSDKs gives each client an instance of the system's Go SDK, and so one connection. Otherwise the clients share
 	// [sharedSDKs] instances.
-	OwnSDKs bool  `json:"own_sdks,omitempty"`
-	Setup   setup `json:"setup"`
+	OwnSDKs bool `json:"own_sdks,omitempty"`
+	// AwaitsFinality makes a client wait for the certificate or block before its next request. Otherwise it continues
+	// after the region's commit, or after CometBFT's mempool has admitted the transaction.
+	AwaitsFinality bool  `json:"awaits_finality,omitempty"`
+	Setup          setup `json:"setup"`
 }
 
 // setup says how the servers of a load run, and how clients reach them. Each setup gets new servers.
@@ -34,8 +37,26 @@ const (
 	setupPlain      setup = "plain"      // clients of the leader; texts are in the envelopes, and the index sleeps
 	setupDefaults   setup = "defaults"   // texts are beside the proofs, and the leader keeps its index of calls
 	setupFollower   setup = "follower"   // clients of a follower, over TLS
-	setupFederation setup = "federation" // three more regions execute and attest everything
+	setupFederation setup = "federation" // four regions with plain texts, for --overload
+
+	// Four regions of one or three voters. The first gets the load, as in setupDefaults.
+	setupFinality1 setup = "4x1"
+	setupFinality3 setup = "4x3"
 )
+
+// measuresFinality reports whether rates and latencies end at the certificate or block.
+func (s setup) measuresFinality() bool { return s == setupFinality1 || s == setupFinality3 }
+
+// hasDefaults reports whether proofs have attachments, and the leader keeps its call index.
+func (s setup) hasDefaults() bool { return s == setupDefaults || s.measuresFinality() }
+
+// voters returns the number of voters in each region.
+func (s setup) voters() int {
+	if s == setupFinality1 {
+		return 1
+	}
+	return votersCount
+}
 
 // sdks returns the number of SDK instances.
 func (l load) sdks() int {
@@ -67,8 +88,8 @@ const clientsMax = 256
 // sharedSDKs is the number of SDK instances that clients share. etcd is fastest if several clients share one.
 const sharedSDKs = 16
 
-// busy reports whether there are enough concurrent operations to fill the batches of Tessera and CometBFT. With fewer,
-// the benchmark would measure their timers.
+// busy reports whether there are enough concurrent operations to fill Tessera's batches. With fewer, the benchmark
+// would measure its timer.
 func (l load) busy() bool { return l.Clients*l.PerRequest >= clientsMax }
 
 // loads returns the loads of the comparison. A round takes a few seconds.
@@ -110,15 +131,33 @@ func loads() []load {
 		{Setup: setupDefaults, Name: "defaults and index, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
 
 		{Setup: setupFollower, Name: "follower over TLS, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
-		{
-			Setup:      setupFederation,
-			Name:       "attested by four regions",
-			Clients:    16,
-			PerRequest: batch,
-			Requests:   32,
-			Chained:    true,
-		},
 	}
+}
+
+// finalityLoads returns the loads of the comparison with CometBFT.
+func finalityLoads(of setup) []load {
+	const batch = 64
+
+	// Twelve voters on one machine need about as long for half as many.
+	operations := 12_800
+	if of == setupFinality3 {
+		operations /= 2
+	}
+
+	// A region seals once a second, so each request of a waiting client takes that long.
+	const waits = 3
+
+	list := []load{
+		{Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: operations},
+		{Name: "batches of 64", Clients: 16, PerRequest: batch, Requests: operations / batch},
+		{Name: "256 waiting", Clients: clientsMax, PerRequest: 1, Requests: waits * clientsMax, AwaitsFinality: true},
+		{Name: "1 waiting", Clients: 1, PerRequest: 1, Requests: waits, AwaitsFinality: true},
+	}
+	for i := range list {
+		list[i].Setup = of
+		list[i].Name = string(of) + ", " + list[i].Name
+	}
+	return list
 }
 
 // measured is the result of one round of a load.
@@ -131,7 +170,7 @@ type measured struct {
 	// of all clients. If the machine also does other work, they are more reliable than rates.
 	ServerMicros float64 `json:"server_cpu_us"`
 	ClientMicros float64 `json:"client_cpu_us"`
-	// Behind is the time from the last answer until every server had applied, indexed and attested everything. It
+	// Behind is the time from the end of Seconds until every server had applied and indexed everything. It
 	// counts in ServerMicros, but not in Rate.
 	Behind float64 `json:"behind_seconds"`
 }
@@ -162,12 +201,16 @@ func run(ctx context.Context, l load, ask ask) (measured, error) {
 		return measured{}, err
 	}
 
-	total := time.Since(start)
+	return summarize(l, time.Since(start), took), nil
+}
+
+// summarize returns the rate and latencies of a round. It sorts took, which has the latency of each request.
+func summarize(l load, total time.Duration, took []time.Duration) measured {
 	slices.Sort(took)
 	return measured{
 		Seconds: total.Seconds(), Rate: float64(l.Requests*l.PerRequest) / total.Seconds(),
 		P50: millis(quantile(took, 50)), P99: millis(quantile(took, 99)),
-	}, nil
+	}
 }
 
 // quantile returns the smallest of the sorted values that is not exceeded by the given percentage of them.

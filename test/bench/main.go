@@ -54,6 +54,8 @@ type options struct {
 	json   string // file
 	flags  string // for every voter
 
+	baseline    string // program
+	finality    bool
 	plot        string // file
 	scale       float64
 	overload    time.Duration
@@ -67,6 +69,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(stderr)
 	f.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
+	f.StringVar(&opts.baseline, "baseline", "", "another bizra `program` to measure too, such as an older build")
+	f.BoolVar(&opts.finality, "finality", false, "measure four regions until attestation, instead of one until commit")
 	f.StringVar(&opts.dir, "dir", "",
 		"`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")
 	f.IntVar(&opts.rounds, "rounds", 3, "rounds that count; a short one before them does not")
@@ -82,7 +86,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	f.StringVar(&opts.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
 	f.BoolVar(&opts.etcd, "etcd", true, "measure etcd too")
 	f.BoolVar(&opts.tessera, "tessera", false, "measure Tessera too, with loads that fill its batches")
-	f.BoolVar(&opts.comet, "cometbft", false, "measure CometBFT too, with loads that fill its blocks")
+	f.BoolVar(&opts.comet, "cometbft", true, "with --finality, measure CometBFT too")
 	if err := f.Parse(args); err != nil {
 		return opts, err
 	}
@@ -121,7 +125,7 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) (err 
 	}
 
 	var results report
-	for _, s := range []setup{setupPlain, setupDefaults, setupFollower, setupFederation} {
+	for _, s := range opts.setups() {
 		b := &bench{options: opts, setup: s, log: stderr, report: &results}
 		if err := b.run(ctx, filepath.Join(dir, string(s))); err != nil {
 			return err
@@ -139,9 +143,23 @@ func compare(ctx context.Context, args []string, stdout, stderr io.Writer) (err 
 	return err
 }
 
+// setups returns the setups with a selected load. Without any, it returns the one that gives an idle voter's memory.
+func (o options) setups() []setup {
+	list := []setup{setupPlain, setupDefaults, setupFollower}
+	if o.finality {
+		list = []setup{setupFinality1, setupFinality3}
+	}
+
+	list = slices.DeleteFunc(list, func(s setup) bool { return len(o.selected(s)) == 0 })
+	if len(list) == 0 {
+		return []setup{setupPlain}
+	}
+	return list
+}
+
 // selected returns the loads of a setup that the command line asks for.
 func (o options) selected(of setup) (list []*compared) {
-	for _, l := range loads() {
+	for _, l := range slices.Concat(loads(), finalityLoads(setupFinality1), finalityLoads(setupFinality3)) {
 		matches := func(part string) bool { return strings.Contains(l.Name, part) }
 		if l.Setup == of && slices.ContainsFunc(strings.Split(o.only, "|"), matches) {
 			l.Requests = max(1, int(o.scale*float64(l.Requests)))
@@ -163,20 +181,17 @@ type bench struct {
 
 // run starts the systems, measures them, and stops them again.
 func (b *bench) run(ctx context.Context, dir string) (err error) {
-	selected := b.options.selected(b.setup)
-
-	// That one also gives the memory of an idle voter.
-	if len(selected) == 0 && b.setup != setupPlain {
-		return nil
-	}
-
 	defer b.close()
 	if err := b.found(ctx, dir); err != nil {
 		return err
 	}
 
-	if b.setup == setupPlain {
+	// The first setup has all systems of the later ones.
+	if len(b.report.Workloads) == 0 {
 		b.report.describe(b.options, b.systems)
+	}
+
+	if b.setup == setupPlain {
 		b.report.IdleBytes, err = b.region.idle(ctx, b.options.idle)
 		if err != nil {
 			return err
@@ -184,6 +199,7 @@ func (b *bench) run(ctx context.Context, dir string) (err error) {
 		fmt.Fprintf(b.log, "an idle voter takes %s of memory\n", mebibytes(b.report.IdleBytes))
 	}
 
+	selected := b.options.selected(b.setup)
 	b.report.Loads = append(b.report.Loads, selected...)
 	return b.measure(ctx, selected)
 }
@@ -194,8 +210,9 @@ func (b *bench) measure(ctx context.Context, selected []*compared) error {
 		for _, c := range selected {
 			for _, s := range b.systems {
 				tooLight := s.busyOnly && !c.busy()
-				needsSessions := c.Chained && s.name != "bizra"
-				if tooLight || needsSessions {
+				needsSessions := c.Chained && !isRegion(s.name)
+				nothingToWarm := s.oneRound && round == 0
+				if tooLight || needsSessions || nothingToWarm {
 					continue
 				}
 				if err := b.take(ctx, s, c, round); err != nil {
@@ -210,6 +227,10 @@ func (b *bench) measure(ctx context.Context, selected []*compared) error {
 
 // take measures one system in one round.
 func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) error {
+	if s.oneRound {
+		defer s.close()
+	}
+
 	l := c.load
 
 	// It only warms the servers up.
@@ -217,7 +238,7 @@ func (b *bench) take(ctx context.Context, s *entrant, c *compared, round int) er
 		l.Requests = max(1, l.Requests/4)
 	}
 
-	m, err := timed(ctx, s, l, round)
+	m, err := timed(ctx, s.system, l, round)
 	if err != nil {
 		return fmt.Errorf("%s, round %d: %w", s.name, round, err)
 	}

@@ -91,30 +91,35 @@ func (r *region) idle(ctx context.Context, wait time.Duration) (bytes int64, err
 }
 
 // timed runs a load, waits until all servers have the acknowledged operations, and measures the processor time.
-func timed(ctx context.Context, s system, l load, round int) (measured, error) {
-	ask, err := s.ask(ctx, l, round)
+func timed(ctx context.Context, sys system, work load, round int) (measured, error) {
+	ask, err := sys.ask(ctx, work, round)
 	if err != nil {
 		return measured{}, err
 	}
 
-	servers := s.pids()
+	servers := sys.pids()
 	serversBefore, err1 := proc.Micros(servers...)
 	clientsBefore, err2 := proc.Micros(os.Getpid())
 	if err := errors.Join(err1, err2); err != nil {
 		return measured{}, err
 	}
 
-	m, err := run(ctx, l, ask)
+	var m measured
+	if work.Setup.measuresFinality() {
+		m, err = runToFinality(ctx, work, ask, sys)
+	} else {
+		m, err = run(ctx, work, ask)
+	}
 	if err != nil {
 		return m, err
 	}
 
 	clientsAfter, err1 := proc.Micros(os.Getpid())
 	answered := time.Now()
-	err2 = s.settle(ctx)
+	err2 = sys.settle(ctx)
 	m.Behind = time.Since(answered).Seconds()
 	serversAfter, err3 := proc.Micros(servers...)
-	operations := float64(l.Requests * l.PerRequest)
+	operations := float64(work.Requests * work.PerRequest)
 	m.ClientMicros = (clientsAfter - clientsBefore) / operations
 	m.ServerMicros = (serversAfter - serversBefore) / operations
 	return m, errors.Join(err1, err2, err3)

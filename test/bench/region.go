@@ -38,25 +38,29 @@ type region struct {
 	sdks    []*client.Client // of the current round
 	asked   int              // clients of all rounds so far
 	entries int64            // number of entries that every voter must have
+
+	lastEntries  []int64       // the highest ledger index of each request in the current round
+	certificates *certificates // nil unless finality is measured
+	unwatch      context.CancelFunc
 }
 
 // startRegion creates a federation in a folder, starts its voters and waits until they can serve. It returns the
 // first region.
-func startRegion(ctx context.Context, opts options, s setup, dir string) (_ *region, err error) {
+func startRegion(ctx context.Context, opts options, kind setup, dir string) (_ *region, err error) {
 	names := []string{"a"}
-	if s == setupFederation {
+	if kind == setupFederation || kind.measuresFinality() {
 		names = []string{"a", "b", "c", "d"}
 	}
 
 	create := exec.CommandContext(ctx, opts.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
-		"--regions", strings.Join(names, ","), "--voters", fmt.Sprint(votersCount), "--out", dir)
+		"--regions", strings.Join(names, ","), "--voters", fmt.Sprint(kind.voters()), "--out", dir)
 	if out, err := create.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
 	}
 
-	first := &region{name: names[0], setup: s}
+	first := &region{name: names[0], setup: kind}
 	for _, name := range names[1:] {
-		first.others = append(first.others, &region{name: name, setup: s})
+		first.others = append(first.others, &region{name: name, setup: kind})
 	}
 	defer func() {
 		if err != nil {
@@ -69,7 +73,7 @@ func startRegion(ctx context.Context, opts options, s setup, dir string) (_ *reg
 
 	var join []string // the first voter of each region so far
 	for _, r := range first.federation() {
-		for i := range votersCount {
+		for i := range kind.voters() {
 			if err := r.startVoter(ctx, opts, dir, join); err != nil {
 				return nil, err
 			}
@@ -182,7 +186,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	}
 
 	texts := client.TextsPlain
-	if r.setup == setupDefaults {
+	if r.setup.hasDefaults() {
 		texts = client.TextsBeside
 	}
 
@@ -233,9 +237,35 @@ func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
 	if err := r.connect(work.sdks()); err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, c, _ int) error {
-		return callers[c].step(ctx, r.sdks[c%len(r.sdks)], work)
+	if r.setup.measuresFinality() {
+		r.watchCertificates(ctx)
+	}
+
+	r.lastEntries = make([]int64, work.Requests)
+	return func(ctx context.Context, c, n int) (err error) {
+		r.lastEntries[n], err = callers[c].step(ctx, r.sdks[c%len(r.sdks)], work)
+		return err
 	}, nil
+}
+
+// watchCertificates replaces the previous round's event stream by one from the current leader.
+func (r *region) watchCertificates(ctx context.Context) {
+	r.stopWatching()
+
+	ctx, r.unwatch = context.WithCancel(ctx)
+	r.certificates = newCertificates()
+	go r.certificates.watch(ctx, r.clients[r.leader], r.name)
+}
+
+func (r *region) stopWatching() {
+	if r.certificates != nil {
+		r.unwatch()
+		<-r.certificates.ended
+	}
+}
+
+func (r *region) awaitFinal(ctx context.Context, n int) (time.Time, error) {
+	return r.certificates.await(ctx, r.lastEntries[n])
 }
 
 // connect replaces the instances of the SDK by new ones with default settings.
@@ -276,7 +306,7 @@ func (r *region) pids() (pids []int) {
 // settle waits until the servers have done all work for the acknowledged entries.
 func (r *region) settle(ctx context.Context) error {
 	err := await(ctx, "the voters to have the same ledger", r.checkLedgers)
-	if err == nil && r.setup == setupDefaults {
+	if err == nil && r.setup.hasDefaults() {
 		err = await(ctx, "the index to have every entry", r.checkIndex)
 	}
 	if err == nil {
@@ -336,6 +366,7 @@ func (r *region) checkCopies(ctx context.Context) error {
 }
 
 func (r *region) close() {
+	r.stopWatching()
 	for _, other := range r.others {
 		other.close()
 	}

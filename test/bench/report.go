@@ -25,31 +25,46 @@ type report struct {
 	Workloads  []string    `json:"workloads"`       // what is counted, by system
 	Promises   []string    `json:"promises"`        // what an acknowledgment means, by system
 	Flags      string      `json:"flags,omitempty"` // of every voter
-	IdleBytes  int64       `json:"idle_voter_bytes"`
+	IdleBytes  int64       `json:"idle_voter_bytes,omitempty"`
 	Loads      []*compared `json:"loads"`
-	Aims       []aim       `json:"aims,omitempty"` // those whose loads were measured
+	Targets    []target    `json:"targets,omitempty"` // those whose loads were measured
 }
 
-// aim is a ratio of two rates that a region should reach.
-type aim struct {
+// target is a limit for the ratio of a region's result to another system's.
+type target struct {
 	Name     string  `json:"name"`
-	Least    float64 `json:"at_least"`
+	Limit    float64 `json:"limit"`
 	Measured float64 `json:"measured"`
+	Met      bool    `json:"met"`
 }
+
+const (
+	latencyRatioMax  = 2.2 // one client with the defaults, against etcd
+	finalityRatioMin = 1.0 // four regions of one voter, against CometBFT
+
+	transitionsPerCall = 2
+)
+
+// systemNames returns the names of all systems, in the order of the table.
+func systemNames() []string {
+	return []string{"bizra", "baseline", "etcd", "tessera", "cometbft", "bound"}
+}
+
+// isRegion reports whether a system's operations are session transitions.
+func isRegion(system string) bool { return system == "bizra" || system == "baseline" }
 
 // compared contains the results of all systems for one load.
 type compared struct {
 	load
-	Etcd    series `json:"etcd,omitzero"`
-	Tessera series `json:"tessera,omitzero"`
-	Comet   series `json:"cometbft,omitzero"`
-	Bizra   series `json:"bizra"`
-	Bound   series `json:"bound,omitzero"` // upper limit for any region; see [bound]
-	// RateRatio and P50Ratio are bizra's values divided by etcd's. PutsRatio divides bizra's rate by etcd's best rate
-	// of single puts in any load.
+	Etcd     series `json:"etcd,omitzero"`
+	Tessera  series `json:"tessera,omitzero"`
+	Comet    series `json:"cometbft,omitzero"`
+	Bizra    series `json:"bizra"`
+	Baseline series `json:"baseline,omitzero"`
+	Bound    series `json:"bound,omitzero"` // upper limit for any region; see [bound]
+	// RateRatio and P50Ratio are bizra's values divided by etcd's.
 	RateRatio float64 `json:"rate_ratio"`
 	P50Ratio  float64 `json:"p50_ratio"`
-	PutsRatio float64 `json:"single_puts_ratio"`
 }
 
 // of returns the measurements of a system by its name.
@@ -59,6 +74,7 @@ func (c *compared) of(system string) *series {
 		"tessera":  &c.Tessera,
 		"cometbft": &c.Comet,
 		"bizra":    &c.Bizra,
+		"baseline": &c.Baseline,
 		"bound":    &c.Bound,
 	}
 	return byName[system]
@@ -142,38 +158,42 @@ func (r *report) describe(o options, systems []*entrant) {
 }
 
 func (r *report) finish() {
-	var puts float64             // etcd's best rate of single puts
-	var together, alone float64  // bizra's best rates in batches
-	crowd := map[setup]float64{} // its ratio with most clients
+	r.Targets = nil
 	for _, c := range r.Loads {
-		for _, s := range []string{"etcd", "tessera", "cometbft", "bizra", "bound"} {
-			c.of(s).finish()
+		for _, name := range systemNames() {
+			c.of(name).finish()
 		}
 
 		c.RateRatio = ratio(c.Bizra.Rate, c.Etcd.Rate)
 		c.P50Ratio = ratio(c.Bizra.P50, c.Etcd.P50)
-		switch {
-		case c.PerRequest == 1:
-			puts = max(puts, c.Etcd.Rate)
-			if c.Clients == clientsMax && !c.OwnSDKs {
-				crowd[c.Setup] = c.RateRatio
-			}
-		case c.Clients*c.sessions() == 1:
-			alone = max(alone, c.Bizra.Rate)
-		default:
-			together = max(together, c.Bizra.Rate)
+		if t := c.target(); t.Measured > 0 {
+			r.Targets = append(r.Targets, t)
 		}
 	}
+}
 
-	for _, c := range r.Loads {
-		c.PutsRatio = ratio(c.Bizra.Rate, puts)
+// target returns the load's target. Measured is 0 if it has none, or if the other system did not take part.
+func (c *compared) target() target {
+	switch {
+	case c.Setup == setupDefaults && c.Clients == 1:
+		return target{
+			Name:     c.Name + ": median latency against etcd, at most",
+			Limit:    latencyRatioMax,
+			Measured: c.P50Ratio,
+			Met:      c.P50Ratio <= latencyRatioMax,
+		}
+
+	// The rate of waiting clients only restates their latency.
+	case c.Setup == setupFinality1 && !c.AwaitsFinality:
+		rateRatio := ratio(c.Bizra.Rate, c.Comet.Rate)
+		return target{
+			Name:     c.Name + ": rate against CometBFT, at least",
+			Limit:    finalityRatioMin,
+			Measured: rateRatio,
+			Met:      rateRatio >= finalityRatioMin,
+		}
 	}
-	r.Aims = slices.DeleteFunc([]aim{
-		{"one session alone in batches, of the best rate of many sessions", 0.5, ratio(alone, together)},
-		{"256 clients, of etcd's rate", 1, crowd[setupPlain]},
-		{"256 clients with default texts and the index, of etcd's rate", 0.7, crowd[setupDefaults]},
-		{"the best rate of many sessions in batches, of etcd's best rate of single puts", 2, ratio(together, puts)},
-	}, func(a aim) bool { return a.Measured == 0 })
+	return target{}
 }
 
 // ratio returns a/b, or 0 if b is 0.
@@ -192,58 +212,68 @@ func (s *series) spread() string {
 	return fmt.Sprintf("%.0f %%", math.Round(100*(s.RateMax-s.RateMin)/s.Rate))
 }
 
+const tableLegend = `Numbers are medians of rounds. An operation of bizra is a transition, and a tool call has two.
+CPU time is that of servers + clients for one operation, until all servers and the index have caught up.
+A ratio is bizra's number divided by that of the row's system.
+`
+
+const finalityLegend = `4x1 and 4x3 are four regions of one or three voters, with attachments and the call index.
+Rates and latencies end at finality: three of four regions have signed a certificate, or three of four validators
+a block. On both sides, waiting clients send their next request after that, and the others after the acknowledgment.
+`
+
+// row writes one system's line of the table, if it took part.
+func (c *compared) row(w io.Writer, system string) {
+	s := c.of(system)
+	if len(s.Rounds) == 0 {
+		return
+	}
+
+	calls := "-"
+	if isRegion(system) {
+		calls = fmt.Sprintf("%.0f", s.Rate/transitionsPerCall)
+	}
+
+	ratios := "-\t-\t-"
+	if system != "bizra" {
+		cpu := ratio(c.Bizra.ServerMicros+c.Bizra.ClientMicros, s.ServerMicros+s.ClientMicros)
+		ratios = fmt.Sprintf("%.2f\t%.2f\t%.2f", ratio(c.Bizra.Rate, s.Rate), ratio(c.Bizra.P50, s.P50), cpu)
+	}
+
+	fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%s\t%.2f\t%.2f\t%.0f+%.0f\t%.1f\t%s\t\n",
+		c.Name, system, s.Rate, calls, s.spread(), s.P50, s.P99, s.ServerMicros, s.ClientMicros, s.Behind, ratios)
+}
+
 func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n",
 		r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
-	fmt.Fprintf(w,
-		"medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: "+
-			"of servers + clients, for one operation\n\n",
-		mebibytes(r.IdleBytes))
+	if r.IdleBytes > 0 {
+		fmt.Fprintf(w, "An idle voter takes %s of memory.\n", mebibytes(r.IdleBytes))
+	}
+	fmt.Fprint(w, tableLegend)
+	if slices.ContainsFunc(r.Loads, func(c *compared) bool { return c.Setup.measuresFinality() }) {
+		fmt.Fprint(w, finalityLegend)
+	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	shown := []string{"bizra"}
-	titles := "\tbizra transitions/s\tspread\tp50 ms\tp99 ms\tcpu µs"
-	for _, other := range [][2]string{
-		{"etcd", "puts"},
-		{"tessera", "entries"},
-		{"cometbft", "transactions"},
-		{"bound", "proofs"},
-	} {
-		if slices.ContainsFunc(r.Loads, func(c *compared) bool { return len(c.of(other[0]).Rounds) > 0 }) {
-			shown = append(shown, other[0])
-			titles += fmt.Sprintf("\t%s %s/s\tspread\tp50 ms\tp99 ms\tcpu µs\tratio", other[0], other[1])
-		}
-	}
-
-	fmt.Fprintln(t, titles+"\tp50 ratio to etcd\tof its best single puts\tbehind s\t")
+	fmt.Fprintln(t, "\nload\tsystem\toperations/s\ttool calls/s\tspread\tp50 ms\tp99 ms\tcpu µs\tbehind s\t"+
+		"rate ratio\tp50 ratio\tcpu ratio\t")
 	for _, c := range r.Loads {
-		fmt.Fprint(t, c.Name)
-		for i, name := range shown {
-			s := c.of(name)
-			if len(s.Rounds) == 0 && i > 0 {
-				fmt.Fprint(t, strings.Repeat("\t-", 6))
-				continue
-			}
-			fmt.Fprintf(t, "\t%.0f\t%s\t%.2f\t%.2f\t%.0f+%.0f",
-				s.Rate, s.spread(), s.P50, s.P99, s.ServerMicros, s.ClientMicros)
-			if i > 0 {
-				fmt.Fprintf(t, "\t%.2f", ratio(c.Bizra.Rate, s.Rate))
-			}
+		for _, name := range systemNames() {
+			c.row(t, name)
 		}
-
-		fmt.Fprintf(t, "\t%.2f\t%.2f\t%.1f\t\n", c.P50Ratio, c.PutsRatio, c.Bizra.Behind)
 	}
-
 	if err := t.Flush(); err != nil {
 		return err
 	}
 
 	fmt.Fprintln(w)
-	for _, a := range r.Aims {
-		verdict := "met"
-		if a.Measured < a.Least {
-			verdict = "MISSED"
+	for _, goal := range r.Targets {
+		verdict := "MISSED"
+		if goal.Met {
+			verdict = "met"
 		}
-		fmt.Fprintf(w, "aim: %s: at least %.2f, measured %.2f: %s\n", a.Name, a.Least, a.Measured, verdict)
+		fmt.Fprintf(w, "target: %s %.2f, measured %.2f: %s\n", goal.Name, goal.Limit, goal.Measured, verdict)
 	}
 
 	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgment means:\n- %s\n",

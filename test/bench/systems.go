@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -25,15 +26,16 @@ type entrant struct {
 	name     string
 	start    func(ctx context.Context, dir string) (system, error)
 	busyOnly bool   // take part only in loads that are [load.busy]
+	oneRound bool   // its servers start in ask, and must be closed after each round
 	workload string // what is counted, and what its clients do while the time is measured
-	promise  string // meaning of an acknowledgment; empty for the bound
+	promise  string // meaning of an acknowledgment; may be empty
 }
 
 // entrants returns the systems that the command line selects.
 func (b *bench) entrants() []*entrant {
 	var all []*entrant
 	isPlain := b.setup == setupPlain
-	if b.options.etcd && b.setup != setupFederation {
+	if b.options.etcd && !b.setup.measuresFinality() {
 		all = append(all, &entrant{
 			name: "etcd",
 			start: func(ctx context.Context, dir string) (system, error) {
@@ -58,15 +60,26 @@ func (b *bench) entrants() []*entrant {
 		})
 	}
 
-	if b.options.comet && isPlain {
+	if b.options.comet && b.setup.measuresFinality() {
 		all = append(all, &entrant{
 			name:     "cometbft",
-			busyOnly: true,
-			start:    func(ctx context.Context, dir string) (system, error) { return startComet(ctx, dir) },
-			workload: fmt.Sprintf("unsigned transactions with a value of %d bytes.", transactionBytes),
-			promise: "three of four validators have synced and signed the block with the transaction, " +
-				"so the chain stays correct if one of them lies. " +
-				"The example application checks a transaction's form, but not who sent it.",
+			oneRound: true,
+			start:    func(_ context.Context, dir string) (system, error) { return &comet{dir: dir}, nil },
+			workload: fmt.Sprintf("transactions with a value of %d bytes, signed just before they are sent. ",
+				valueBytes) + "Each validator verifies each signature once. There are no rules and no index.",
+			promise: "one validator has the transaction in its mempool, in memory only.",
+		})
+	}
+
+	if b.options.baseline != "" {
+		opts := b.options
+		opts.bizra = opts.baseline
+		all = append(all, &entrant{
+			name: "baseline",
+			start: func(ctx context.Context, dir string) (system, error) {
+				return startRegion(ctx, opts, b.setup, dir)
+			},
+			workload: "the same as for bizra, with another build of it.",
 		})
 	}
 
@@ -80,7 +93,7 @@ func (b *bench) entrants() []*entrant {
 				"Sessions are opened before the clock starts. " +
 				"In the loads \"in batches\", a request is a chain of steps of one session; " +
 				"in the others it has one step of each session.",
-			promise: "two of three voters have synced the proof to disk, its signature is valid, " +
+			promise: "a majority of the voters has synced the proof to disk, its signature is valid, " +
 				"and the constitution allows it. Voters of a region trust each other. " +
 				"In a federation other regions check the ledger afterward.",
 		})
@@ -119,7 +132,8 @@ func (b *bench) found(ctx context.Context, dir string) (err error) {
 }
 
 func (b *bench) close() {
-	if len(b.systems) == 0 && b.region != nil {
+	// The region starts first, but is not in the list yet if another system failed to start.
+	if b.region != nil && !slices.ContainsFunc(b.systems, func(e *entrant) bool { return e.name == "bizra" }) {
 		b.region.close()
 	}
 	for _, s := range b.systems {

@@ -38,8 +38,11 @@ etcd) ## A region of processes beside an etcd of processes; FLAGS=-h lists what 
 overload) ## Four regions under twice the load that they can take, for five minutes
 	region --overload 5m "$@"
 	;;
-others) ## A region beside etcd, Tessera and CometBFT; FLAGS='--rounds 3'
-	region --tessera --cometbft --bound --json bin/bench-others.json "$@"
+finality) ## Four regions beside four CometBFT validators, until the certificate or block; FLAGS='--only 4x1' for one voter per region
+	region --finality --json bin/bench-finality.json "$@"
+	;;
+others) ## A region beside etcd and Tessera; FLAGS='--rounds 3'
+	region --tessera --bound --json bin/bench-others.json "$@"
 	;;
 service) ## The calls that the service of `bizra up` answers and records; FLAGS='--programs FOLDER' measures other programs
 	build
