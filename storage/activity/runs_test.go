@@ -1,17 +1,13 @@
 package activity
 
 import (
-	"encoding/json"
-	"errors"
 	"math"
 	"reflect"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func expectSameAnswers(t *testing.T, when string, got, want []string) {
