@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 
 	"github.com/fxamacker/cbor/v2"
@@ -199,25 +200,23 @@ func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
 		return nil, err
 	}
 
-	digests := make([][32]byte, len(cmd.Proofs))
+	receipts := make([]Receipt, len(cmd.Proofs))
 	for i, canonical := range cmd.Proofs {
-		// An invalid proof keeps the zero digest, which no entry has.
-		if env, err := pci.DecodeShared(canonical); err == nil {
-			digests[i] = env.Digest()
+		env, err := pci.DecodeShared(canonical)
+		if err != nil {
+			continue // an invalid proof has no entry
 		}
-	}
 
-	found, err := v.EntriesOf(digests)
-	if err != nil {
-		return nil, err
-	}
-
-	receipts := make([]Receipt, len(found))
-	for i, entry := range found {
-		if entry != nil {
-			receipts[i] = v.ReceiptOf(entry)
-			receipts[i].Repeated = entry.ClockMillis() != cmd.StampMillis
+		entry, err := v.EntryOf(env.Digest())
+		if errors.Is(err, ErrNotFound) {
+			continue
 		}
+		if err != nil {
+			return nil, err
+		}
+
+		receipts[i] = v.ReceiptOf(entry)
+		receipts[i].Repeated = entry.ClockMillis() != cmd.StampMillis
 	}
 	return receipts, nil
 }

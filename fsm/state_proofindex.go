@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"errors"
 	"hash/maphash" //nolint:depguard // it decides only how fast a search is
 	"iter"
 	"math/bits"
@@ -29,9 +28,16 @@ import (
 type proofIndex struct {
 	seed   maphash.Seed // secret, so that senders cannot choose digests that match many filters
 	blocks atomic.Pointer[[]*filterBlock]
-	size   atomic.Int64 // indexed entries, a multiple of groupEntries
+	size   atomic.Int64             // indexed entries, a multiple of groupEntries
+	tail   atomic.Pointer[tailRows] // as of the last commit
 
 	filter [filterBits / 64]uint64 // of the group that is being added
+}
+
+// tailRows has the rows after the last full group. They never change.
+type tailRows struct {
+	first int64 // index of the entry of rows[0]
+	rows  []row
 }
 
 // filterBlock has the Bloom filters of up to 512 groups. They are stored transposed (bit-sliced): slice i has bit i of
@@ -234,49 +240,42 @@ func (b *filterBlock) candidates(
 
 // find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
 func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) {
-	// The entries after the last full group are not indexed, so their rows are scanned.
-	indexed := min(es.proofIndex.size.Load(), inFullGroups(es.size))
-	var newest []int64
-	if err := scanRows(es.committed, indexed, es.size, func(index int64, r *row) {
-		if key.matches(r) {
-			newest = append(newest, index)
-		}
-	}); err != nil {
+	tail, err := es.tail()
+	if err != nil {
 		return nil, err
 	}
+	return es.findWithTail(tail, key, confirm)
+}
 
-	for _, index := range slices.Backward(newest) {
+// tail returns the rows that are not indexed. It reads the store only if a commit has replaced the rows in memory, or
+// has not published them yet.
+func (es entries) tail() (tailRows, error) {
+	first := min(es.proofIndex.size.Load(), inFullGroups(es.size))
+	count := es.size - first
+
+	published := es.proofIndex.tail.Load()
+	if published != nil && published.first == first && int64(len(published.rows)) >= count {
+		return tailRows{first, published.rows[:count]}, nil
+	}
+
+	rows := make([]row, count)
+	err := scanRows(es.committed, first, es.size, func(index int64, r *row) { rows[index-first] = *r })
+	return tailRows{first, rows}, err
+}
+
+// findWithTail is find, given the rows that are not indexed.
+func (es entries) findWithTail(tail tailRows, key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+	for i := range slices.Backward(tail.rows) {
+		index := tail.first + int64(i)
+		if !key.matches(&tail.rows[i]) || index < es.first {
+			continue
+		}
 		if e, err := es.entry(index); err != nil || confirm(e) {
 			return e, err
 		}
 	}
 
-	return es.findIndexed(indexed, key, confirm)
-}
-
-// findAll is find for many digests, with a single scan of the rows that are not indexed. The result has nil for a proof
-// that is not in the ledger.
-func (es entries) findAll(digests [][32]byte) ([]*Entry, error) {
-	indexed := min(es.proofIndex.size.Load(), inFullGroups(es.size))
-	unindexed := make([]uint64, 0, groupEntries)
-	err := scanRows(es.committed, indexed, es.size, func(_ int64, r *row) { unindexed = append(unindexed, r.digest) })
-	if err != nil {
-		return nil, err
-	}
-
-	found := make([]*Entry, len(digests))
-	for i, digest := range digests {
-		key := proofKey{byDigest, fingerprint(digest[:])}
-		if slices.Contains(unindexed, key.fingerprint) {
-			found[i], err = es.find(key, hasDigest(digest))
-		} else {
-			found[i], err = es.findIndexed(indexed, key, hasDigest(digest))
-		}
-		if err != nil && !errors.Is(err, ErrNotFound) {
-			return nil, err
-		}
-	}
-	return found, nil
+	return es.findIndexed(tail.first, key, confirm)
 }
 
 // findIndexed is find for the first size entries, which must be indexed.
@@ -300,22 +299,11 @@ func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) boo
 	return nil, ErrNotFound
 }
 
-// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it reads the
-// newest rows from memory, so a client that repeats proofs cannot make the region scan the disk.
+// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it also
+// finds entries that are not committed yet.
 func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
-	es := m.entries()
-	indexed := m.proofIndex.size.Load()
-	key := proofKey{byDigest, fingerprint(digest[:])}
-	for i, recent := range slices.Backward(m.recent) {
-		if recent.digest != key.fingerprint || indexed+int64(i) < es.first {
-			continue
-		}
-		if e, err := es.entry(indexed + int64(i)); err != nil || hasDigest(digest)(e) {
-			return e, err
-		}
-	}
-
-	return es.findIndexed(indexed, key, hasDigest(digest))
+	tail := tailRows{m.proofIndex.size.Load(), m.recent}
+	return m.entries().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
 }
 
 // indexRecent moves the full groups of committed entries from m.recent to the index.
@@ -325,11 +313,20 @@ func (m *Machine) indexRecent() {
 	for i := range full {
 		m.proofIndex.addRow(from+int64(i), &full[i])
 	}
-	m.recent = slices.Delete(m.recent, 0, len(full))
+
+	// Views may still read the earlier rows, so their memory is not reused.
+	m.recent = m.recent[len(full):]
+	m.publishRecent()
+}
+
+// publishRecent shows m.recent to views. All its rows must be committed.
+func (m *Machine) publishRecent() {
+	m.proofIndex.tail.Store(&tailRows{first: m.proofIndex.size.Load(), rows: m.recent})
 }
 
 // loadRecent reads the rows of the entries that are not indexed.
 func (m *Machine) loadRecent() error {
+	defer m.publishRecent()
 	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) {
 		m.recent = append(m.recent, *r)
 	})

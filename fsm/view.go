@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
 )
 
 // PageMax is the most items that a method returns in one list.
@@ -211,13 +212,28 @@ func (v *View) EntryOf(digest [32]byte) (*Entry, error) {
 	return e, nil
 }
 
-// EntriesOf is [View.EntryOf] for many digests. The result has nil for a proof that is not in the ledger.
-func (v *View) EntriesOf(digests [][32]byte) ([]*Entry, error) {
+// HasProofs reports for each proof whether it has an entry.
+func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 	es, err := v.entries()
 	if err != nil {
 		return nil, err
 	}
-	return es.findAll(digests)
+
+	tail, err := es.tail()
+	if err != nil {
+		return nil, err
+	}
+
+	found := make([]bool, len(proofs))
+	for i, proof := range proofs {
+		digest := proof.Digest()
+		_, err := es.findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
+		if err != nil && !errors.Is(err, ErrNotFound) {
+			return nil, err
+		}
+		found[i] = err == nil
+	}
+	return found, nil
 }
 
 // EntryByEnvelopeID returns the newest entry whose envelope has an id, or [ErrNotFound].

@@ -50,14 +50,9 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Te
 		return nil, nil
 	}
 
-	digests := make([][32]byte, len(proofs))
-	for i, proof := range proofs {
-		digests[i] = proof.Digest()
-	}
-
-	var entries []*fsm.Entry
+	var repeated []bool
 	err := r.replica.use(func(state StateMachine) (err error) {
-		entries, err = fsm.Query(state, func(v *fsm.View) ([]*fsm.Entry, error) { return v.EntriesOf(digests) })
+		repeated, err = fsm.Query(state, func(v *fsm.View) ([]bool, error) { return v.HasProofs(proofs) })
 		return err
 	})
 	if err != nil {
@@ -65,8 +60,8 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Te
 	}
 
 	ofNewProofs := slices.Clone(texts)
-	for i, entry := range entries {
-		if entry != nil {
+	for i := range proofs {
+		if repeated[i] {
 			ofNewProofs[i] = nil
 		}
 	}
