@@ -88,7 +88,12 @@ const steadyTimeout = 15 * time.Second
 
 func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	t.Helper()
-	c := &realRegion{t: t, fed: fsmtest.New(1, 3, fsmtest.Open), tune: tune}
+	return newRealIn(t, fsmtest.New(1, 3, fsmtest.Open), tune...)
+}
+
+func newRealIn(t *testing.T, fed *fsmtest.Federation, tune ...func(n *realNode, cfg *Config)) *realRegion {
+	t.Helper()
+	c := &realRegion{t: t, fed: fed, tune: tune}
 	var hosts []host.Host
 	for range 3 {
 		hosts = append(hosts, newHost(t))

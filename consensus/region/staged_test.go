@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -199,7 +200,12 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 	check.E2E(t)
 
 	const snapshotBytes = 1 << 20
-	c := newReal(t, longLog, func(_ *realNode, cfg *Config) { cfg.SnapshotBytes = snapshotBytes })
+	fed := fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) {
+		// The first two proofs use up the quota that self-registered agents share.
+		d.Constitution.Limits.ProofsPerMinute = 2
+		d.Constitution.Limits.ProofsPerDay = 2
+	})
+	c := newRealIn(t, fed, longLog, func(_ *realNode, cfg *Config) { cfg.SnapshotBytes = snapshotBytes })
 	leader := c.leader()
 
 	agent := c.fed.Agent("agent-1", 0)
@@ -210,7 +216,7 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 	c.commit(leader, operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": revoked.AgentID}, ""))
 
 	junk := strings.Repeat("x", detached.TextBytesMax)
-	for _, sender := range []*fsmtest.Sender{impostorOf(agent), revoked} {
+	for _, sender := range []*fsmtest.Sender{impostorOf(agent), revoked, agent} {
 		for i := range 4 * snapshotBytes / len(junk) {
 			c.reject(leader, sender, fmt.Sprint("junk-", i), junk)
 		}
