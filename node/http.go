@@ -64,7 +64,8 @@ func (n *Node) startHTTP() (err error) {
 		return err
 	}
 
-	cfg.Memories = n.startMemories()
+	n.memories = n.startMemories()
+	cfg.Memories = n.memories
 	if err := n.serveHTTP(cfg); err != nil {
 		return err
 	}

@@ -44,6 +44,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/recall"
 )
 
 // Node is a running node.
@@ -100,6 +101,7 @@ type Node struct {
 	member   member.Member                  // has no state on a voter
 	mirrors  atomic.Pointer[follow.Mirrors] // nil on a member, and if there are no other regions
 	activity atomic.Pointer[activity.Index] // nil without an index of calls
+	memories *recall.Follower               // nil without an HTTP listener
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex

@@ -99,6 +99,10 @@ func (n *Node) newRegion() (*region.Region, error) {
 		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
 	}
 
+	if n.memories != nil {
+		cfg.AwaitErased = n.memories.AwaitEntry
+	}
+
 	return region.New(cfg)
 }
 

@@ -71,6 +71,9 @@ type Config struct {
 	// OnFailure is called once in its own goroutine when the replica stops. It must not call Close, which waits for
 	// it.
 	OnFailure func(error)
+	// AwaitErased, if set, waits until the node's indexes have carried out the erasures up to a ledger entry. It fails
+	// only when ctx ends.
+	AwaitErased func(ctx context.Context, entry int64) error
 	// OnApplied is called with every result, on the goroutine that applies. It must not block.
 	OnApplied func(index uint64, result *fsm.Result)
 	Hooks     Hooks

@@ -23,6 +23,14 @@ type pendingErasure struct {
 	// Only [Region.maintain] uses these.
 	entry int64 // the ledger entry of the latest erasure that has reached the store
 	texts int   // overwritten since the last report
+
+	reports chan erasureReport // has room for one; from [Region.maintain] to [Region.logErasures]
+}
+
+// erasureReport describes erasures whose content has left the region's own files.
+type erasureReport struct {
+	entry int64
+	texts int
 }
 
 // awaitsSnapshot reports whether a snapshot at an applied Raft index would complete the erasure. After a start, Raft
@@ -126,11 +134,33 @@ func (r *Region) releaseTexts() {
 	}
 }
 
-// reportErased tells the operator that no file of the region has the content any more.
+// reportErased queues the report that no file of the region has the content any more. It never blocks.
 func (r *Region) reportErased() {
-	r.cfg.Logger.Info("erasure is complete on this voter", "entry", r.erasure.entry, "texts", r.erasure.texts)
+	select {
+	case earlier := <-r.erasure.reports:
+		r.erasure.texts += earlier.texts
+	default:
+	}
+
+	r.erasure.reports <- erasureReport{r.erasure.entry, r.erasure.texts}
 	r.erasure.snapshot.Store(0)
 	r.erasure.texts = 0
+}
+
+// logErasures logs each report once the node's indexes have erased their copies too. It has its own goroutine, because
+// a slow index must not delay snapshots.
+func (r *Region) logErasures() {
+	for {
+		select {
+		case report := <-r.erasure.reports:
+			if r.cfg.AwaitErased != nil && r.cfg.AwaitErased(r.ctx, report.entry) != nil {
+				return // the next start reports it
+			}
+			r.cfg.Logger.Info("erasure is complete on this voter", "entry", report.entry, "texts", report.texts)
+		case <-r.closing:
+			return
+		}
+	}
 }
 
 func (r *Region) reportNotErased(err error) {

@@ -91,6 +91,7 @@ func New(cfg Config) (*Region, error) {
 
 	region.ctx, region.cancel = context.WithCancel(context.Background())
 	region.closing = region.ctx.Done()
+	region.erasure.reports = make(chan erasureReport, 1)
 	region.sealed.Store(-1)
 	region.diskSpace = newDiskMonitor(cfg)
 	region.gate.steady = region.clockSteady
@@ -260,6 +261,7 @@ func (r *Region) startRaft() error {
 	}
 	r.workers.Go(r.followLeadership)
 	r.workers.Go(r.maintain)
+	r.workers.Go(r.logErasures)
 	r.workers.Go(func() { r.replica.decoder.run(r.closing) })
 	return nil
 }

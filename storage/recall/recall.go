@@ -99,6 +99,19 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
+// AwaitEntry waits until the index has applied a ledger entry. It fails only when the context ends, because
+// [Follower.Run] logs the other errors.
+func (f *Follower) AwaitEntry(ctx context.Context, entry int64) error {
+	for {
+		if _, err := f.catchUp(ctx, entry+1); err == nil {
+			return nil
+		}
+		if err := periodic.Sleep(ctx, retryAfter); err != nil {
+			return err
+		}
+	}
+}
+
 // catchUp returns the index when it has size entries (0: the present ledger), or nil if there is no memory.
 func (f *Follower) catchUp(ctx context.Context, size int64) (*memory.Index, error) {
 	for {

@@ -187,6 +187,28 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	r.expect(r.ada, "", kept.ID)
 }
 
+func TestAnErasureIsReportedAfterTheMemoryIndex(t *testing.T) {
+	t.Parallel()
+	r := bootstrapMemoryRegion(t)
+	voter := r.Leader()
+
+	const word = "qzvjxk"
+	id := r.remember(client.Note{Scope: "person", Text: "The database is " + word}).ID
+	r.expect(r.ada, word, id)
+	if err := r.all.Forget(t.Context(), id, r.ada); err != nil {
+		t.Fatal(err)
+	}
+
+	if !spin(Patience, func() bool { return strings.Contains(voter.Log(), "erasure is complete") }) {
+		t.Fatal("the voter did not report the erasure")
+	}
+	voter.Kill()
+
+	if files, err := filesWithWords(voter.Home, word); err != nil || len(files) > 0 {
+		t.Errorf("the voter has reported the erasure, but %v have the content (%v)", files, err)
+	}
+}
+
 // TestALaptopFindsMemoriesByMeaning uses a model of embeddings for which all texts mean the same.
 func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
 	t.Parallel()
