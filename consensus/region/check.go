@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// boundaryType is the type of a Raft entry that a snapshot covers, and that is only known by its term (see logstore.go).
+// boundaryType is the type of a Raft entry that a snapshot covers and that is only known by its term (see logstore.go).
 const boundaryType raft.LogType = 0xff
 
 // check verifies that a peer may send an RPC. It also rejects malformed entries and configurations, which would make

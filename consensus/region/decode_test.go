@@ -59,7 +59,7 @@ func TestTheDecoderKeepsTheNextCommands(t *testing.T) {
 	}
 
 	d.offer(&raft.Log{Index: 2, Data: fsm.EncodeProofs(1, largeBatch("bob"))}, 1)
-	if got := d.take(2); got == nil || got[0].Sender.AgentID != "bob" {
+	if got := d.take(2); len(got) == 0 || got[0].Sender.AgentID != "bob" {
 		t.Error("the command of a new leader did not replace the old one")
 	}
 

@@ -94,11 +94,8 @@ func (r *Region) eraseStored(from int64) error {
 	}
 	r.erasure.entry = all[len(all)-1].Index
 
-	if !r.textLog.HasStaged() {
-		r.reportErased()
-		return nil
-	}
-
+	// The snapshot is needed even if nothing is staged. A received state can be ahead of the log, and the entries in
+	// between may still bring the content.
 	r.erasure.snapshot.Store(applied)
 	r.snapshot.Store(true)
 	return nil

@@ -39,6 +39,10 @@ func isNoise(msg string) bool {
 		"initial configuration", "updating configuration", "pipelining replication",
 		// Whenever a voter is behind, as a new one always is:
 		"appendEntries rejected, sending older logs", "failed to get previous log",
+		// Every minute while attachments arrive. [Region.takeSnapshot] logs real failures:
+		"starting snapshot up to", "compacting logs", "no logs to truncate", "failed to take snapshot",
+		// Before a leader sends a snapshot. [watchedStore] reports real failures:
+		"failed to get log",
 		// For a closed connection:
 		"failed to decode incoming command", "failed to flush response":
 		return true

@@ -115,7 +115,7 @@ func New(cfg Config) (*Region, error) {
 		onReplacing:     region.setAside,
 		onOpened:        region.onStateOpened,
 		onCopied:        func(dir string) error { return region.textLog.Texts.LinkTo(dir) },
-		applyTexts:      func(log *raft.Log, receipts []fsm.Receipt) error { return region.textLog.Apply(log, receipts) },
+		applyTexts:      region.applyTexts,
 		syncTexts:       func() error { return region.textLog.Texts.Sync() },
 	}
 

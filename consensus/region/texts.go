@@ -68,6 +68,10 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Te
 	return textstore.Proposed(ofNewProofs), nil
 }
 
+func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
+	return r.textLog.Apply(log, receipts)
+}
+
 // TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft
 // runs.
 func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {

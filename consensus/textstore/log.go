@@ -112,11 +112,21 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	defer l.staging.RUnlock()
 
 	if index > l.released {
-		log.Extensions, err = l.staged.Read(place)
+		log.Extensions, err = l.readStaged(place)
 	} else {
 		log.Extensions, err = l.readReleased(index)
 	}
 	return err
+}
+
+// readStaged fails if a record is damaged, because an entry must not be applied or replicated without its attachments.
+func (l *Log) readStaged(place Place) ([]byte, error) {
+	block, err := l.staged.Read(place)
+	if err == nil && len(block) != int(place.Length) {
+		return nil, fmt.Errorf("file %08d in %s is missing or damaged: replace this voter with `bizra region replace`",
+			place.Segment, l.staged.dir)
+	}
+	return block, err
 }
 
 // readReleased returns the attachments of a released Raft entry, for a voter that lags. The entry is committed, so

@@ -62,6 +62,17 @@ func TestRaftsOwnStoreHasNoAttachment(t *testing.T) {
 	}
 }
 
+func TestAnEntryWithDamagedAttachmentsCannotBeRead(t *testing.T) {
+	dir := t.TempDir()
+	log := openLog(t, raft.NewInmemStore(), dir, 0)
+	entry := stage(t, log, 1, "intact", "damaged")
+	must(t, os.Truncate(filepath.Join(dir, "staged", "00000001"), int64(len(entry.Extensions)-1)))
+
+	if err := log.GetLog(1, &raft.Log{}); err == nil {
+		t.Error("the entry was read without one of its attachments")
+	}
+}
+
 func TestOnlyANewLedgerEntryKeepsAttachments(t *testing.T) {
 	denied := func(name string) fsm.Receipt {
 		return fsm.Receipt{HasEntry: true, Action: name, Code: pci.RejectInvariantFailed}

@@ -18,7 +18,7 @@ const traceSchema = `
 CREATE TABLE reopened (scope INTEGER PRIMARY KEY, time INTEGER NOT NULL, entry INTEGER NOT NULL);
 CREATE TABLE progress (
 	scope INTEGER,
-	time  INTEGER, first INTEGER, -- of the run's first entry
+	time  INTEGER, first INTEGER, -- where the run begins
 	entry INTEGER,                -- its last entry
 	sums  BLOB,                   -- see appendProgress
 	PRIMARY KEY (scope, time, first)
