@@ -180,6 +180,23 @@ func TestNoFileHasTheContentWhenAnErasureIsReported(t *testing.T) {
 	}
 }
 
+// unsyncableState has an erasure that it cannot make durable.
+type unsyncableState struct{ StateMachine }
+
+func (unsyncableState) Sync() error { return errCrash }
+
+func (unsyncableState) Erasures(int64) ([]fsm.Erasure, error) {
+	return []fsm.Erasure{{Index: 7, Session: "s"}}, nil
+}
+
+// If a crash lost the erasure but not the record that it is done, the restored attachments would stay.
+func TestOnlyADurableErasureIsCarriedOut(t *testing.T) {
+	r := &Region{replica: &replica{state: unsyncableState{}}}
+	if _, err := r.durableErasures(); !errors.Is(err, errCrash) {
+		t.Errorf("reading the erasures returned %v, want the error of the sync", err)
+	}
+}
+
 // impostorOf returns a sender with an agent's name and a key that is not registered.
 func impostorOf(agent *fsmtest.Sender) *fsmtest.Sender {
 	impostor := *agent

@@ -82,6 +82,7 @@ func (c systemCall) paths() (paths []string) {
 
 // inode is a file or a directory. Times are line numbers of the trace.
 type inode struct {
+	sealed bool // a segment of attachments whose name was durable before it got its range of entries
 	isDir  bool
 	writes []systemCall
 	synced int // when the latest finished sync began; it covers only what had ended by then
@@ -131,6 +132,10 @@ func (d disk) apply(call systemCall) {
 	case "unlink", "unlinkat":
 		d[target] = link{nil, call.ended}
 	case "renameat", "renameat2":
+		if moved := d[source].inode; moved != nil {
+			moved.sealed = strings.HasPrefix(target, source+"-") && d.unsyncedNames(source, "/") == nil
+		}
+
 		for path := range maps.Collect(d.below(source)) {
 			d[target+path[len(source):]] = d[path]
 			delete(d, path)
@@ -193,6 +198,11 @@ func (d disk) unsyncedText(path, text string) []string {
 		hasText := func(write systemCall) bool { return write.ended < file.synced && strings.Contains(write.args, text) }
 		if !slices.ContainsFunc(file.writes, hasText) {
 			continue
+		}
+
+		// A voter finds a segment under both names, so it may be sealing one right now.
+		if file.sealed {
+			return nil
 		}
 
 		losses = d.unsyncedNames(name, "/")

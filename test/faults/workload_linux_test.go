@@ -143,7 +143,6 @@ func (r newRegion) erase(session string) {
 		_, err := os.Stat(r.path(founder + "/texts/erased"))
 		return err == nil
 	})
-	markStored("an erasure", founder+"/state", action.TextErase)
 
 	r.backUp(r.voter, "backups/a")
 	markDurable("a backup with an erasure", "backups")
