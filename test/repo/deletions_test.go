@@ -33,7 +33,7 @@ var deletions = map[string]map[string]int{
 	},
 	"it deletes a copy or an import that the node has never followed": {
 		"node/statesync.go": 1, "consensus/follow/sync.go": 1, "consensus/follow/syncstore.go": 2,
-		"consensus/region/recover.go": 3, "consensus/region/snapshot.go": 3, "node/offline/backup.go": 1,
+		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/offline/backup.go": 1,
 		"node/offline/fsck.go": 1, "node/offline/restore_snapshot.go": 2,
 	},
 	"it deletes a voter's old state, which Region.setAside has copied if the new one lacks entries": {
