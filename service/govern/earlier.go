@@ -8,9 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"

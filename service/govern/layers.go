@@ -11,10 +11,10 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/service/calltext"
-	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/settings"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"

@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/govern"
 )
 

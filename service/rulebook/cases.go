@@ -9,7 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/condition"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
 )

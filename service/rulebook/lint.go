@@ -8,9 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/internal/typo"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/service/condition"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
 )
