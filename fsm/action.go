@@ -8,7 +8,6 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/market"
@@ -47,7 +46,8 @@ type parsedAction struct {
 	step     session.Step
 	work     work // of session.transition; memory.store has only effects and an approval
 	register Agent
-	revoke   string // agent_id
+	tier     *budget.Tier // nil if the step names none
+	subject  string       // agent_id, of agent.revoke and agent.reset
 	teams    teamChange
 	rules    *RegionRules
 	confirm  confirmation
@@ -65,26 +65,27 @@ type parsedAction struct {
 	needs    resource      // that a transition uses
 }
 
-// work has the fields of a transition's payload.data that describe the operation.
+// work has the fields of a transition's payload.data that describe the call. [work.combine] adds to its effects,
+// amounts and conditions.
 type work struct {
-	operation   fate.Operation  // without the fields that [work.scored] sets
-	effects     []effect.Effect // nil if none were given
-	targets     effect.Targets
-	tool        string
-	cleared     []string       // IDs of the conditions that were false, sorted
-	amounts     []amount       // sorted by argument
-	asking      []*effect.Rule // set by [work.ruleDecision]
-	approval    claimedApproval
-	request     *[32]byte // id of the call, if it asks for an approval or is a memory
-	input       pci.Value
-	task        budget.Task
-	use         budget.Use
-	spent       budget.Amount
-	serial      serial
-	gap         float64
-	hasGap      bool
-	observation float64
-	observed    bool
+	tool     string
+	hasInput bool
+	effects  []effect.Effect // nil if none were given
+	targets  effect.Targets
+	cleared  []string         // IDs of the conditions that were false, sorted
+	amounts  []outcome.Amount // sorted by argument
+	approval claimedApproval
+	request  *[32]byte // id of the call, if it asks for an approval or is a memory
+
+	spent         budget.Amount
+	serial        serial
+	observation   float64
+	observed      bool
+	deniedLocally bool // the agent's machine reports that a rule denied the call
+
+	// [work.applyRules] sets these.
+	asking    []*effect.Rule
+	forbidden bool // a rule without a limit denies the call
 }
 
 type voterChange struct {
@@ -134,7 +135,9 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 	case action.AgentRegister:
 		return handler{(*parsedAction).readRegister, (*Machine).applyRegister}
 	case action.AgentRevoke:
-		return handler{(*parsedAction).readRevoke, (*Machine).applyRevoke}
+		return handler{(*parsedAction).readSubject, (*Machine).applyRevoke}
+	case action.AgentReset:
+		return handler{(*parsedAction).readSubject, (*Machine).resetBreaker}
 	case action.AgentTeams:
 		return handler{(*parsedAction).readTeams, (*Machine).setTeams}
 	case action.RegionRules:
@@ -188,7 +191,8 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	// A handler without a row in package action counts as unknown, because nothing says who may send it.
 	readData := handlerOf(info.Name).read
 	if readData == nil {
-		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here", clip(a.name))
+		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here; a tool call is %s",
+			clip(a.name), action.SessionTransition)
 	}
 	if !hasMarket && action.MarketFamily.Has(a.name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarket(region))
@@ -230,8 +234,8 @@ func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o)
 
 func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "memory") }
 
-func (a *parsedAction) readRevoke(o *pci.Object) {
-	a.revoke = managedAgentID(o)
+func (a *parsedAction) readSubject(o *pci.Object) {
+	a.subject = managedAgentID(o)
 	freeText(o, "reason")
 }
 
@@ -258,11 +262,11 @@ func (m *Machine) applyRegister(eval *evaluation) error {
 
 // applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.
 func (m *Machine) applyRevoke(eval *evaluation) error {
-	agent, _, err := m.agent(eval.act.revoke)
+	agent, _, err := m.agent(eval.act.subject)
 	if err != nil {
 		return err
 	}
-	if err := m.revokeAgent(eval.act.revoke, eval.at.log); err != nil || !agent.holdsGrant() {
+	if err := m.revokeAgent(eval.act.subject, eval.at.log); err != nil || !agent.holdsGrant() {
 		return err
 	}
 
@@ -338,6 +342,7 @@ func (a *parsedAction) readOpen(o *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = sessionID(o)
 	a.step.Reason = freeText(o, "reason")
+	a.tier = readTier(o)
 	if !o.Has("agents") {
 		return
 	}
@@ -409,30 +414,37 @@ func hashes(o *pci.Object, name string, countMax int) []session.Hash {
 	return hs
 }
 
-func readVia(o *pci.Object) (via []session.State) {
-	if !o.Has("via") {
-		return nil
+// readTarget reads data.to. The default is computing, which makes the transition a tool call.
+func readTarget(data *pci.Object) session.State {
+	if !data.Has("to") {
+		return session.Computing
 	}
 
-	for _, name := range o.Texts("via", session.ViaMax, 16) {
-		s, ok := session.ParseState(name)
-		if !ok || !s.Passable() {
-			o.Fault("data.via may name only active, committed, recovered and resumed")
-		}
-		via = append(via, s)
-	}
-
-	return via
-}
-
-func (a *parsedAction) readTransition(data *pci.Object) {
-	to, ok := session.ParseState(data.Text("to", 16))
+	to, ok := session.ParseState(data.Text("to", wordsBytesMax))
 	if !ok || to == session.Init {
 		data.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, " +
 			"recovered or terminated")
 	}
+	return to
+}
 
-	a.step.To = to
+func readPrevious(data *pci.Object, to session.State) session.Result {
+	if !data.Has("previous") {
+		return session.NotReported
+	}
+
+	previous := session.Result(data.Text("previous", wordsBytesMax))
+	if previous != session.ResultDone && previous != session.ResultFailed {
+		data.Fault("data.previous must be done or failed; leave it out if the result is not known")
+	} else if _, ok := session.Computing.Toward(to, previous); !ok {
+		data.Fault("data.previous is %s, which contradicts data.to %v: correct one of them", previous, to)
+	}
+	return previous
+}
+
+func (a *parsedAction) readTransition(data *pci.Object) {
+	a.step.To = readTarget(data)
+	a.step.Previous = readPrevious(data, a.step.To)
 	a.step.Type = session.Standard
 	switch typ := data.OptionalText("type", 16); typ {
 	case "", "standard":
@@ -442,36 +454,33 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 		data.Fault("data.type %q of a transition must be standard or recovery", typ)
 	}
 
-	a.step.Via = readVia(data)
 	a.step.Reason = freeText(data, "reason")
+	a.tier = readTier(data)
 	a.work.read(data)
 	a.readNeeds(data)
+
+	if a.isCall() && a.work.tool == "" {
+		data.Fault(`data.tool is missing: a tool call is {"session": …, "tool": …, "input": …}, ` +
+			"and any other step needs data.to")
+	}
 }
 
-// read reads the fields of a transition that describe its operation.
+// read reads the fields of a transition that describe its call.
 func (w *work) read(data *pci.Object) {
-	w.operation.Name = data.OptionalText("operation", wordsBytesMax)
-	w.operation.Type = data.OptionalText("operation_type", wordsBytesMax)
+	w.tool = data.OptionalText("tool", wordsBytesMax)
+	input, _ := data.Any("input")
+	w.hasInput = input.Kind() != pci.NullKind
 
-	// No gate uses the intent, so only its form is checked.
-	freeText(data, "intent")
-
-	var ok bool
-	w.task, ok = budget.ParseTask(data.OptionalText("task", wordsBytesMax))
-	if !ok {
-		data.Fault("data.task must be a task that has a budget: %s", budget.TaskNames())
+	// Only the leader reads the folders. They are usually the digest of an attachment.
+	if folders, given := data.Any("folders"); given && folders.Kind() != pci.ObjectKind {
+		data.Fault("data.folders must be an object with dir, project and home, or the digest of one")
 	}
-
-	w.input, _ = data.Any("input")
-	w.operation.HasInput = w.input.Kind() != pci.NullKind
-	if data.Has("meta") {
-		meta, _ := data.Any("meta")
+	if meta, given := data.Any("meta"); given {
 		w.readMeta(data, meta)
 	}
 
 	w.effects = effect.ReadList(data)
 	w.targets = effect.ReadTargets(data, w.effects)
-	w.tool = data.OptionalText("tool", wordsBytesMax)
 	w.cleared = readCleared(data)
 	w.amounts = readAmounts(data)
 	w.approval = readClaimedApproval(data)
@@ -482,15 +491,6 @@ func (w *work) read(data *pci.Object) {
 		if !(w.observation >= 0 && w.observation <= 1) {
 			data.Fault("data.observation must be from 0 to 1")
 		}
-	}
-
-	if data.Has("use") {
-		use := data.Object("use")
-		w.use = budget.Use{Tokens: use.OptionalInt("tokens", 0), TimeMillis: use.OptionalInt("time_ms", 0)}
-		if w.use.Tokens < 0 || w.use.TimeMillis < 0 {
-			data.Fault("data.use must not be negative")
-		}
-		_ = use.Done()
 	}
 
 	w.spent = readSpent(data)
@@ -506,41 +506,15 @@ func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 		return
 	}
 
-	w.operation.HasMetadata = len(members) > 0
-	get := func(name string) (pci.Value, bool) {
-		if i := slices.IndexFunc(members, func(m pci.Field) bool { return m.Name == name }); i >= 0 {
-			return members[i].Value, true
-		}
-		return pci.Value{}, false
-	}
-
-	text := func(name string) bool {
-		v, ok := get(name)
-		has, isText := hasText(v, aboutBytesMax)
-		if ok && !isText {
-			data.Fault("data.meta.%s must be a text of at most %d bytes, or the digest of one", name, aboutBytesMax)
-		}
-		return ok && has
-	}
-
-	flag := func(name string) bool {
-		v, ok := get(name)
-		if ok && v.Kind() != pci.BoolKind {
-			data.Fault("data.meta.%s must be true or false", name)
-		}
-		return ok && v.Kind() == pci.BoolKind && v.Bool()
-	}
-
-	w.operation.HasDescription = text("description")
-	w.operation.HasRationale = text("rationale")
-	w.operation.PIIDetected = flag("pii_detected")
-	w.operation.ToxicityDetected = flag("toxicity_detected")
-	w.operation.EthicsViolation = flag("ethics_violation")
-
-	if v, ok := get("knowledge_gap"); ok {
-		w.gap, w.hasGap = v.Float64()
-		if v.Kind() != pci.NumberKind || !(w.gap >= 0 && w.gap <= 1) {
-			data.Fault("data.meta.knowledge_gap must be a number from 0 to 1")
+	for _, member := range members {
+		switch member.Name {
+		case "description", "rationale":
+			if !isText(member.Value, aboutBytesMax) {
+				data.Fault("data.meta.%s must be a text of at most %d bytes, or the digest of one",
+					member.Name, aboutBytesMax)
+			}
+		case "verdict":
+			w.deniedLocally = member.Value.String() == outcome.VerdictDenied
 		}
 	}
 }
@@ -558,6 +532,7 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	a.register.PublicKey = key
 	a.register.Teams = effect.ReadTeams(o)
 	a.register.Approver = o.Has("approver") && o.Bool("approver")
+	a.register.Attended = o.Has("attended") && o.Bool("attended")
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
 		o.Fault("data.agent_type must be PAT or SAT")
 	}

@@ -183,14 +183,14 @@ type approvalReader struct {
 }
 
 func (m *Machine) approvalReader() approvalReader {
-	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.policy.rules}
+	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.policy.applied.Rules}
 }
 
 // approvalReader must not be called before genesis.
 func (v *View) approvalReader() approvalReader {
 	doc := v.doc.doc
 	region, _ := doc.Region(v.region) // the machine adopts no document without its region
-	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: v.doc.rules}
+	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: v.doc.applied.Rules}
 }
 
 // authorized reports whether the key that signed an approval could grant it now, if the rules with these names ask.
@@ -312,7 +312,7 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 	granted.Rules = asked.Rules
 	if name := eval.act.grant.rule; name != "" {
 		// A standing approval names a rule, and does not expire.
-		rules := m.policy.rules
+		rules := m.policy.applied.Rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
 		if i < 0 || rules[i].AsksEachTime() {
 			return nil, refuse(pci.RejectInvariantFailed, reasonApprovalRule)

@@ -233,6 +233,7 @@ func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	if g.Role == grant.Agent {
 		agent.Name = g.Invitation
 	}
+	agent.Attended = g.Role == grant.Laptop
 	return agent
 }
 

@@ -34,7 +34,6 @@ func (a *parsedAction) readMemory(o *pci.Object) {
 	a.work.tool = effect.MemoryTool
 	a.work.cleared = readCleared(o)
 	a.work.approval = readClaimedApproval(o)
-	a.work.approval.click = false // a click approves no memory
 	a.work.request = new(readCallID(o, "text", a.memory.Call()))
 }
 
@@ -159,14 +158,20 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 }
 
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
-// An approval that the memory names must be valid even if no rule asks, see [parsedAction.usesApproval].
+// An approval that the memory names must be valid even if no rule asks, see [Machine.judgeFate].
 func (m *Machine) judgeMemory(eval *evaluation) error {
-	if err := m.applyRules(eval); err != nil {
-		return err
-	}
-
 	w := &eval.act.work
+	limits := limitCounter{machine: m, eval: eval}
+	verdict := w.applyRules(m.policy.applied.Rules, new(eval.sender.agent.Who()), &eval.out.Details, limits.count)
+	eval.violation = w.forbidden
+
 	switch {
+	case limits.err != nil:
+		return limits.err
+	case verdict == effect.Deny:
+		return refuse(pci.RejectFateViolation, reasonFateRule)
+	case verdict == effect.Ask && !w.approval.given:
+		return m.askPerson(eval)
 	case !w.approval.given:
 		return nil
 	case w.approval.call != *w.request:

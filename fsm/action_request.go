@@ -167,9 +167,9 @@ func (w *work) readRequest(data *pci.Object) {
 
 // terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
 func (w *work) terms(actionName string) [32]byte {
-	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.toolName(), digestOfEffects(w.effects))
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.tool, digestOfEffects(w.effects))
 	for _, given := range w.amounts {
-		text = fmt.Appendf(text, "%x=%d\n", given.argument, given.millionths)
+		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
 	}
 	return sha256.Sum256(text)
 }

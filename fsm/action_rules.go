@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
@@ -96,9 +95,9 @@ func (m *Machine) loadPolicy() error {
 		digest:     m.doc.Digest(),
 		doc:        m.doc,
 		policyHash: m.limits.PolicyHash,
-		rules:      m.constitution.Rules,
 	}
 
+	var layer *constitution.Layer
 	var proof []byte
 	found, err := load(m.enc, m.scratch, stateKeyOf(stateRegionRules, ""), &proof)
 	if err != nil {
@@ -112,9 +111,10 @@ func (m *Machine) loadPolicy() error {
 		if err != nil {
 			return fmt.Errorf("%w: read the region's rules: %v", ErrStop, err) //nolint:errorlint // it is no denial
 		}
-		policy.rules = slices.Concat(policy.rules, policy.region.Rules)
+		layer = policy.region.Layer
 	}
 
+	policy.applied = m.constitution.Policy(layer)
 	m.policy = policy
 	m.inForce.Store(policy)
 	return nil

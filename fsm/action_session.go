@@ -2,13 +2,12 @@ package fsm
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -30,6 +29,10 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 		return err
 	}
 	if eval.session == nil {
+		// A first transition opens its session by naming the federation document, as session.open does.
+		if eval.act.name == action.SessionTransition && st.StateHash == m.head.DocumentDigest {
+			return nil
+		}
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 	}
 
@@ -39,19 +42,23 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	}
 
 	eval.parent = tip.Index
+	eval.from = tip.State.String()
 	return nil
 }
 
-// applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of
-// sessions, NTU, FATE, INVARIANT and BUDGET, and checks licenses.
-func (m *Machine) applySession(eval *evaluation) (err error) {
+// applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the FATE, session, budget and
+// license gates.
+func (m *Machine) applySession(eval *evaluation) error {
 	step := &eval.act.step
-	rec := eval.session
 	step.Index = m.log.Size()
 	if step.Type == session.Genesis {
 		return m.openSession(eval)
 	}
+	if eval.session == nil {
+		eval.session = m.newSession(session.Unopened(*step), eval.act.tier)
+	}
 
+	rec := eval.session
 	current := &rec.Session
 	if err := current.MayMove(step.Agent); err != nil {
 		return err
@@ -59,24 +66,15 @@ func (m *Machine) applySession(eval *evaluation) (err error) {
 	if err := current.CheckHeads(step); err != nil {
 		return err
 	}
-
-	// Only a transition declares an operation that NTU and FATE can judge.
-	transition := eval.act.name == action.SessionTransition
-	var unit ntu.Unit
-	if transition {
-		if unit, err = m.observe(eval, rec); err != nil {
-			return err
-		}
-		if err := m.judgeFate(eval); err != nil {
-			return err
-		}
+	if err := m.judgeFate(eval); err != nil {
+		return err
 	}
 
 	next, err := m.step(eval)
 	if err != nil {
 		return err
 	}
-	if err := m.chargeBudget(eval, rec, &unit); err != nil {
+	if err := m.checkBudget(eval, rec); err != nil {
 		return err
 	}
 	if err := m.checkLicenses(eval); err != nil {
@@ -86,31 +84,15 @@ func (m *Machine) applySession(eval *evaluation) (err error) {
 	// The cache must not keep a change that gets no entry. [Machine.writeChange] puts the record back.
 	m.sessions.remove([]byte(current.ID))
 	rec.Session = *next
-	rec.setBudgets(next.Last.Hash, eval.out.Budget)
-	if transition {
-		if err := rec.countTransition(eval, &unit); err != nil {
-			return err
-		}
-		eval.out.NTU = eval.ntu
+	if eval.act.isCall() {
+		rec.Calls++
+	}
+	if err := m.observe(eval, rec); err != nil {
+		return err
 	}
 
 	m.putSession(eval, rec)
 	return m.addSpent(eval)
-}
-
-// countTransition adds an accepted transition to the session's sums, and keeps the unit that has observed it.
-func (r *sessionRecord) countTransition(eval *evaluation, unit *ntu.Unit) (err error) {
-	r.SNRSum += eval.env.Metadata.SNRScore
-	r.SNRCount++
-	if eval.act.step.To == session.Failed {
-		r.Failed++
-	}
-
-	r.Unit, err = unit.AppendBinary(r.Unit[:0])
-	if err != nil {
-		return fmt.Errorf("keep the unit of session %q: %w", r.Session.ID, err)
-	}
-	return nil
 }
 
 func (m *Machine) step(eval *evaluation) (_ *session.Session, err error) {
@@ -134,16 +116,22 @@ func (m *Machine) openSession(eval *evaluation) error {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
 
+	rec := m.newSession(session.Open(eval.act.step), eval.act.tier)
+	eval.out.Budget = new(rec.budget(m.constitution))
+	m.putSession(eval, rec)
+	return nil
+}
+
+// newSession returns the record of a new session. tier may be nil.
+func (m *Machine) newSession(opened session.Session, tier *budget.Tier) *sessionRecord {
 	// The record is cached. Its strings are parts of the envelope, which would stay in memory with them.
-	opened := session.Open(eval.act.step)
 	opened.ID = strings.Clone(opened.ID)
 	opened.Opener = strings.Clone(opened.Opener)
 	for i, agent := range opened.Agents {
 		opened.Agents[i] = strings.Clone(agent)
 	}
 
-	m.putSession(eval, &sessionRecord{Session: opened})
-	return nil
+	return &sessionRecord{Session: opened, Tier: m.chooseTier(tier)}
 }
 
 // checkKeyUnused denies a public key that has or had any role in the region.

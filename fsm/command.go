@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/fxamacker/cbor/v2"
 
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -79,6 +81,7 @@ type command struct {
 	StampMillis int64    // the leader's clock, Unix milliseconds; 0 for a seal
 	Proofs      []shared // canonical forms, for kindProofs
 	// Payload depends on Kind:
+	//   - kindProofs: nothing, or a CBOR array with the analysis of each proof or null
 	//   - kindGenesis: the state version as a varint, then the canonical form of the federation document
 	//   - kindAdopt: the canonical form of the federation document that the proof names
 	//   - kindRaise, kindDocument: a raiseCommand or a documentCommand in CBOR
@@ -152,9 +155,14 @@ func mustEncode(c command) []byte {
 }
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
-// [BatchProofsMax] proofs and [BatchBytesMax] bytes.
-func EncodeProofs(stampMillis int64, canonical [][]byte) []byte {
+// [BatchProofsMax] proofs and [BatchBytesMax] bytes, including the analyses. analyses is empty, or has an element for
+// each proof, which is nil unless that is a tool call whose input the leader received.
+func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.Analysis) []byte {
 	c := command{Kind: kindProofs, StampMillis: stampMillis}
+	if slices.ContainsFunc(analyses, func(a *outcome.Analysis) bool { return a != nil }) {
+		c.Payload = mustMarshal(analyses)
+	}
+
 	for _, proof := range canonical {
 		c.Proofs = append(c.Proofs, proof)
 	}
@@ -190,6 +198,21 @@ func (e encoding) decodeCommand(data []byte) (command, error) {
 		return c, fmt.Errorf("%w: a command with %d proofs: at most %d", ErrStop, len(c.Proofs), BatchProofsMax)
 	}
 	return c, nil
+}
+
+// decodeAnalyses returns the analysis of each proof in a command of kindProofs, or nil in its place.
+func (e encoding) decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
+	if len(c.Payload) == 0 {
+		return make([]*outcome.Analysis, len(c.Proofs)), nil
+	}
+
+	if err := e.dec.Unmarshal(c.Payload, &analyses); err != nil {
+		return nil, fmt.Errorf("%w: decode the analyses of a command: %w", ErrStop, err)
+	}
+	if len(analyses) != len(c.Proofs) {
+		return nil, fmt.Errorf("%w: a command with %d proofs has %d analyses", ErrStop, len(c.Proofs), len(analyses))
+	}
+	return analyses, nil
 }
 
 // ReceiptsOf looks up the receipts of the proofs in an applied command. The receipt of a proof without an entry is

@@ -397,7 +397,7 @@ func (m *Machine) reexecuteNaming(e *Entry) error {
 	}
 	defer func() { m.attached = nil }()
 
-	_, err := m.proof(e.Envelope, &Result{})
+	_, err := m.proof(e.Envelope, nil, &Result{})
 	return err
 }
 

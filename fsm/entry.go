@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -22,7 +23,6 @@ const (
 	EntryGenesis = "genesis" // the first entry, with the federation document and the state version in force
 	EntryEpoch   = "epoch"   // settles one or more epochs of the market
 	EntryVersion = "version" // the next state version is in force after this entry
-	EntryBreaker = "breaker" // the breaker of an agent changes its state
 	// EntryDocument is a step of the region toward the next federation document, see [DocumentStep].
 	EntryDocument = "document"
 )
@@ -38,12 +38,16 @@ type Entry struct {
 	// AheadMillis is how far log time was ahead of the leader's clock. It is 0 unless that clock was behind an earlier
 	// one.
 	AheadMillis int64
-	Envelope    *pci.Envelope // only of [EntryProof], else nil
+	Envelope    *pci.Envelope     // only of [EntryProof], else nil
+	Analysis    *outcome.Analysis // only of a tool call whose input the leader received, else nil
 	Outcome     Outcome
 }
 
 // ClockMillis returns the time of the leader's clock when it made the entry, in Unix milliseconds.
 func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
+
+// OpensSession reports whether the entry made the first node of a session, by session.open or by a first transition.
+func (e *Entry) OpensSession() bool { return e.Outcome.Head != "" && e.Outcome.From == "" }
 
 // AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
 func (e *Entry) AppendCanonical(b []byte) []byte {
@@ -67,6 +71,7 @@ func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
 
 	m.Raw("envelope", envelope)
 	m.Int("index", &e.Index)
+	pci.Optional(m, "input_analysis", &e.Analysis, (*outcome.Analysis).Fields)
 	m.Text("kind", &e.Kind, 16)
 	if withOutcome {
 		m.Object("outcome", func(m *pci.Fields) { e.Outcome.fields(m, e.Kind) })
@@ -123,7 +128,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	o.Read(func(m *pci.Fields) { e.fields(m, &envelope, withOutcome) })
 	switch e.Kind {
 	case EntryProof:
-	case EntryGenesis, EntryVersion, EntryBreaker, EntryEpoch, EntryDocument:
+	case EntryGenesis, EntryVersion, EntryEpoch, EntryDocument:
 		if decoded != nil || string(envelope) != null {
 			o.Fault("an entry of kind %s has no envelope", e.Kind)
 		}
@@ -164,9 +169,9 @@ func (e *Entry) receipt(inForce *documentInForce) Receipt {
 	}
 
 	switch claims := &e.Envelope.Metadata; {
-	case out.Reason == reasonSNR, out.Reason == reasonPassRate:
+	case out.Reason == reasonSNR:
 		rec.Claim = claims.SNRScore
-		rec.ClaimMin = claimMin(con, rec.Action)
+		rec.ClaimMin = con.Thresholds.SNRMin
 	case out.Reason == reasonIhsan:
 		rec.Claim = claims.IhsanScore
 		rec.ClaimMin = con.Thresholds.IhsanMin
@@ -177,7 +182,7 @@ func (e *Entry) receipt(inForce *documentInForce) Receipt {
 
 	// The message of a rule is known only while the constitution that judged the proof is in force.
 	if out.Ruling != nil && inForce.policyHash == e.Envelope.Payload.PolicyHash {
-		rec.RuleMessage = ruleMessage(inForce.rules, out.Ruling)
+		rec.RuleMessage = ruleMessage(inForce.applied.Rules, out.Ruling)
 		if rec.Action == action.MemoryStore && out.Reason == reasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
 			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."

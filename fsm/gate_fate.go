@@ -1,77 +1,202 @@
 package fsm
 
 import (
-	"errors"
-	"fmt"
+	"slices"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
 
-// scored returns the operation that FATE scores. The envelope always has an id, a timestamp and a head. They count as
-// its execution id, timestamp and trace.
-func (w *work) scored(snr float64) fate.Operation {
-	o := w.operation
-	o.SNR = snr
-	o.HasSNR = true
-	o.HasExecutionID = true
-	o.HasTimestamp = true
-	o.HasTrace = true
-	o.Undeclared = effect.Undeclared(o.Type, w.effects)
-	return o
+// CallContext is what the FATE gate knows about a call besides payload.data.
+type CallContext struct {
+	Policy      *constitution.Policy
+	Analysis    *outcome.Analysis // nil if the input is private
+	Who         *effect.Who       // may be nil; see [effect.Call]
+	Attended    bool
+	BreakerOpen bool
+	ClaimedSNR  float64
 }
 
-// FatePolicy returns the policy of the gate FATE under a constitution: how the composite is computed, and its minimum.
-func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
-	c := fate.Config{Rule: fate.Product, Threshold: con.Thresholds.FateMin}
-	if con.Composite.Rule == constitution.Geometric {
-		w := con.Composite.Weights
-		c.Rule = fate.Geometric
-		c.Weights[fate.Fidelity] = w.Fidelity
-		c.Weights[fate.Accountability] = w.Accountability
-		c.Weights[fate.Transparency] = w.Transparency
-		c.Weights[fate.Ethics] = w.Ethics
-	}
-
-	p, err := fate.New(c)
-	if err != nil {
-		return p, fmt.Errorf("constitution: %w", err)
-	}
-	return p, nil
+// isCall reports whether the action is a tool call, which is a transition to computing.
+func (a *parsedAction) isCall() bool {
+	return a.name == action.SessionTransition && a.step.To == session.Computing
 }
 
-// judgeFate is the gate FATE. It applies the constitution's rules first and the scores second. It judges only
-// transitions, because other actions declare no operation.
+// posesAsCall reports whether a transition to another state has the fields of a call. If it were accepted, it would
+// look as if FATE had passed that call.
+func (a *parsedAction) posesAsCall() bool {
+	// A step to suspended records a call that has already run or was stopped. A denial could not prevent anything.
+	if a.isCall() || a.step.To == session.Suspended {
+		return false
+	}
+
+	w := &a.work
+	return len(w.effects) > 0 || w.tool != "" || len(w.amounts) > 0 || w.approval.given || w.request != nil
+}
+
+// judgeFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
 func (m *Machine) judgeFate(eval *evaluation) error {
+	if eval.act.posesAsCall() {
+		return refuse(pci.RejectFateViolation, reasonEffectsState)
+	}
+	if !eval.act.isCall() {
+		return nil
+	}
 	defer m.leave(m.enter(LayerFATE))
 
-	if err := m.judgeRules(eval); err != nil {
-		m.scoreHeld(eval, err)
-		return err
+	agent := &eval.sender.agent
+	call := CallContext{
+		Policy:      m.policy.applied,
+		Analysis:    eval.analysis,
+		Who:         new(agent.Who()),
+		Attended:    agent.Attended,
+		BreakerOpen: eval.standing.Open,
+		ClaimedSNR:  eval.env.Metadata.SNRScore,
 	}
 
-	operation := eval.act.work.scored(eval.env.Metadata.SNRScore)
-	v := m.fate.Judge(&operation)
-	eval.out.Fate = &v
-	if !v.Passed {
-		return refuse(pci.RejectFateViolation, reasonFate)
+	w := &eval.act.work
+	limits := limitCounter{machine: m, eval: eval}
+	facts := w.establish(&call, &eval.out.Details, limits.count)
+	if limits.err != nil {
+		return limits.err
+	}
+
+	// The scores are computed again if a signed approval turns out to be valid.
+	decision := fate.Evaluate(&facts, call.Policy.FateMin)
+	eval.out.Fate = &decision
+	eval.violation = w.forbidden || facts.FalseClick || decision.Scores.Fidelity.Value == 0
+
+	if reason := finalDenial(&decision); reason != "" {
+		return refuse(pci.RejectFateViolation, reason)
+	}
+
+	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and
+	// only the region can tell it whether a person signed.
+	if w.approval.given {
+		if err := m.spendApproval(eval); err != nil {
+			return err
+		}
+		facts.Approved = true
+		decision = fate.Evaluate(&facts, call.Policy.FateMin)
+	}
+
+	// A call with a request only asks, so it never runs.
+	if !decision.Passed || w.request != nil {
+		return m.askPerson(eval)
 	}
 	return nil
 }
 
-// scoreHeld scores a step with noise that waits for a person, with the measured SNR as its ethics. These scores only
-// explain. If they decided, no person could approve the step, and a stranger's text could trip the agent's breaker.
-func (m *Machine) scoreHeld(eval *evaluation, denial error) {
-	w := &eval.act.work
-	reject, denied := errors.AsType[*pci.Reject](denial)
-	if !denied || reject.Detail != reasonApprovalNeeded || w.targets.Noise == 0 {
-		return
+// establish collects the facts about a call, except whether its signed approval is valid. It writes the added effects
+// and the decision of the rules to out.
+func (w *work) establish(call *CallContext, out *outcome.Details, count countFunc) fate.Facts {
+	policy := call.Policy
+	facts := fate.Facts{
+		FalseClick:  w.approval.click && !call.Attended,
+		BreakerOpen: call.BreakerOpen,
+		ClaimedSNR:  call.ClaimedSNR,
+		MeasuredSNR: fate.NotMeasured,
+	}
+	if w.targets.Rated() {
+		facts.MeasuredSNR = fate.Value(w.targets.SNR())
+		facts.SNRExempt = effect.GovernOutsideTargets(policy.Rules)
 	}
 
-	operation := w.scored(w.targets.SNR())
-	scores := m.fate.Judge(&operation)
-	scores.Gaps = nil // they would advise a higher claim, which does not help
-	eval.out.Fate = &scores
+	out.Added = w.combine(policy, call.Analysis, &facts)
+	facts.OnlyReads = effect.OnlyReads(w.effects)
+	facts.EffectsUnknown = onlyUnknown(w.effects)
+	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, w.asCall(call.Who))
+
+	verdict := w.applyRules(policy.Rules, call.Who, out, count)
+	facts.RuleDenies = verdict == effect.Deny
+	facts.RuleAsks = verdict == effect.Ask
+
+	holds := facts.Holds(policy.FateMin)
+	for i := range holds {
+		w.asking = append(w.asking, &holds[i])
+	}
+	if out.Ruling == nil && len(holds) > 0 {
+		out.Ruling = &outcome.RuleDecision{Rule: holds[0].Name, Verdict: effect.Ask}
+	}
+
+	// Only the agent's own key says that there was a click, so a rule can demand a signature instead.
+	needsSignature := slices.ContainsFunc(w.asking, func(rule *effect.Rule) bool { return rule.By != "" })
+	clickSuffices := len(w.asking) > 0 && !needsSignature && !facts.RuleDenies
+	if w.approval.click && call.Attended && clickSuffices {
+		facts.Approved = true
+		out.Ruling.Approval = outcome.ApprovalClick
+	}
+	return facts
+}
+
+// finalDenial returns the reason of a denial that no approval can lift, or "".
+func finalDenial(decision *fate.Decision) string {
+	scores := &decision.Scores
+	switch {
+	case scores.Ethics.Reason == fate.ReasonRuleDenies:
+		return reasonFateRule
+	case scores.Fidelity.Value == 0, scores.Transparency.Value == 0:
+		return reasonFate
+	case scores.Accountability.Reason == fate.ReasonFalseClick:
+		return reasonFate
+	default:
+		return ""
+	}
+}
+
+// StepDecision is the FATE gate's decision about a transition.
+type StepDecision struct {
+	outcome.Details        // only Added, Ruling, Trials, Targets and Fate, and only for a tool call
+	Reason          string // why the gate denies the transition; "" if it passes
+	Message         string // Reason as a sentence
+}
+
+// JudgeStep applies the FATE gate to payload.data of a session.transition, without a ledger. So no limit counts as
+// used, and no signed approval as valid. The error is a [*pci.Reject] if the data is malformed.
+func JudgeStep(call CallContext, data pci.Value) (StepDecision, error) {
+	fields := pci.ReadObject(data)
+	act := parsedAction{name: action.SessionTransition}
+	act.readStep(fields)
+	if err := fields.Done(); err != nil {
+		return StepDecision{}, err
+	}
+
+	if act.posesAsCall() {
+		return StepDecision{Reason: reasonEffectsState, Message: sentence(reasonEffectsState)}, nil
+	}
+	if !act.isCall() {
+		return StepDecision{}, nil
+	}
+
+	var step StepDecision
+	w := &act.work
+	facts := w.establish(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
+		return w.excess(&rule.Above, 0)
+	})
+	step.Targets = w.rating()
+	step.Fate = new(fate.Evaluate(&facts, call.Policy.FateMin))
+
+	step.Reason = finalDenial(step.Fate)
+	needsApproval := !step.Fate.Passed || w.request != nil || w.approval.given
+	if step.Reason == "" && needsApproval {
+		step.Reason = reasonApprovalNeeded
+	}
+
+	denial := Receipt{Reason: step.Reason, Details: step.Details}
+	denial.RuleMessage = ruleMessage(call.Policy.Rules, step.Ruling)
+	step.Message = denial.explain()
+	return step, nil
+}
+
+// rating returns the measured SNR of the work, or nil if it has no targets.
+func (w *work) rating() *outcome.Rating {
+	if !w.targets.Rated() {
+		return nil
+	}
+	return &outcome.Rating{Targets: w.targets, MeasuredSNR: w.targets.SNR()}
 }

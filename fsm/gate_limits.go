@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"errors"
+
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -9,12 +11,6 @@ import (
 
 // A rule with a limit applies only above it. The region counts, so that the replicas of an agent cannot overspend
 // together. Every accepted step counts, also if a person approved it, and also if its call then fails.
-
-// amount is an argument of a call that a rule adds up.
-type amount struct {
-	argument   string
-	millionths int64
-}
 
 // tally is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
 type tally struct {
@@ -28,7 +24,7 @@ type tally struct {
 // amountsMax allows another argument for each limit of both layers.
 const amountsMax = 2 * constitution.LimitsMax
 
-func readAmounts(data *pci.Object) (amounts []amount) {
+func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	if !data.Has("amounts") {
 		return nil
 	}
@@ -46,7 +42,7 @@ func readAmounts(data *pci.Object) (amounts []amount) {
 			data.Fault("data.amounts must have a whole number of millionths for each name of at most %d bytes",
 				effect.ArgumentBytesMax)
 		}
-		amounts = append(amounts, amount{argument: field.Name, millionths: millionths})
+		amounts = append(amounts, outcome.Amount{Argument: field.Name, Millionths: millionths})
 	}
 	return amounts
 }
@@ -57,11 +53,41 @@ func (w *work) amountFor(limit *effect.Limit) (millionths int64, valid bool) {
 		return effect.AmountUnit, true
 	}
 	for _, given := range w.amounts {
-		if given.argument == limit.Sum && given.millionths >= 0 && given.millionths <= effect.AmountMax {
-			return given.millionths, true
+		if given.Argument == limit.Sum && given.Valid() {
+			return given.Millionths, true
 		}
 	}
 	return 0, false
+}
+
+// excess returns how the work exceeds a limit of which some millionths are used, or nil if it fits.
+func (w *work) excess(limit *effect.Limit, used int64) *outcome.Excess {
+	asked, valid := w.amountFor(limit)
+	if valid && used+asked <= limit.Most {
+		return nil
+	}
+
+	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: used}
+	if valid {
+		excess.Asked = &asked
+	}
+	return excess
+}
+
+// countFunc counts a call toward the limit of a rule, and returns nil if it fits.
+type countFunc func(*effect.Rule) *outcome.Excess
+
+// limitCounter provides the [countFunc] of the state machine. Check err after using it.
+type limitCounter struct {
+	machine *Machine
+	eval    *evaluation
+	err     error
+}
+
+func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
+	excess, err := c.machine.countToward(rule, c.eval)
+	c.err = errors.Join(c.err, err)
+	return excess
 }
 
 // countToward adds the work to the sender's tally of a rule, and returns nil if it fits. A denial discards scratch,
@@ -79,17 +105,13 @@ func (m *Machine) countToward(rule *effect.Rule, eval *evaluation) (*outcome.Exc
 		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
 
-	var excess *outcome.Excess
-	asked, valid := eval.act.work.amountFor(limit)
-	if !valid || counted.Used+asked > limit.Most {
-		resets := outcome.Time(eval.at.clockAt(start + limit.Per.Millis()))
-		excess = &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: counted.Used, Resets: resets}
-		if valid {
-			excess.Asked = &asked
-		}
+	excess := eval.act.work.excess(limit, counted.Used)
+	if excess != nil {
+		excess.Resets = outcome.Time(eval.at.clockAt(start + limit.Per.Millis()))
 	}
 
 	// Approved calls can pass the limit without end, but the sum must not overflow.
+	asked, _ := eval.act.work.amountFor(limit)
 	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
 	return excess, save(m.enc, m.scratch, key, &counted)
 }

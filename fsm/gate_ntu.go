@@ -3,7 +3,9 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ntu"
+	"github.com/bizra/bizra/fsm/session"
 )
 
 func (r *sessionRecord) unit() (ntu.Unit, error) {
@@ -15,28 +17,48 @@ func (r *sessionRecord) unit() (ntu.Unit, error) {
 	return u, err
 }
 
-// observation returns the value that the session's unit observes: data.observation, or else the snr_score.
-func (eval *evaluation) observation() float64 {
-	if eval.act.work.observed {
-		return eval.act.work.observation
+// observation returns the result that a transition reports, from 0 to 1. reported is false if it has none.
+func (a *parsedAction) observation() (value float64, reported bool) {
+	switch {
+	case a.name != action.SessionTransition:
+		return 0, false
+	case a.work.observed:
+		return a.work.observation, true
+	case a.step.Previous == session.ResultDone, a.step.To == session.Validated:
+		return 1, true
+	default:
+		return 0, a.reportsFailure()
 	}
-	return eval.env.Metadata.SNRScore
 }
 
-// observe adds the transition's observation to the session's unit, which it returns.
-func (m *Machine) observe(eval *evaluation, rec *sessionRecord) (ntu.Unit, error) {
+func (a *parsedAction) reportsFailure() bool {
+	return a.step.Previous == session.ResultFailed || a.step.To == session.Failed
+}
+
+// observe adds the result that an accepted step reports to the session's NTU. That decides nothing.
+func (m *Machine) observe(eval *evaluation, rec *sessionRecord) error {
+	value, reported := eval.act.observation()
+	if !reported {
+		return nil
+	}
 	defer m.leave(m.enter(LayerNTU))
 
-	u, err := rec.unit()
+	unit, err := rec.unit()
 	if err != nil {
-		return u, fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
+		return fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
 	}
 
-	state, err := u.Observe(eval.observation())
+	state, err := unit.Observe(value)
 	if err != nil {
-		return u, fmt.Errorf("observe a step of session %q: %w", rec.Session.ID, err)
+		return fmt.Errorf("observe a step of session %q: %w", rec.Session.ID, err)
 	}
+	eval.out.NTU = &state
 
-	eval.ntu = &state
-	return u, nil
+	if eval.act.reportsFailure() {
+		rec.Failed++
+	}
+	if rec.Unit, err = unit.AppendBinary(rec.Unit[:0]); err != nil {
+		return fmt.Errorf("keep the unit of session %q: %w", rec.Session.ID, err)
+	}
+	return nil
 }

@@ -125,13 +125,34 @@ func quotaOf(e encoding, state store.Getter, a *Agent, c *conduct, h *head) (quo
 	}
 }
 
-// limited returns the log time until which an agent's proofs are denied, and the reason. It returns 0 if they are
-// allowed.
-func limited(q quota, c *conduct, logTime int64, con *constitution.Constitution) (untilMillis int64, reason string) {
-	if until := c.limited(logTime, &con.Breaker); until != 0 {
-		return until, reasonBreaker
+// checkQuota denies the proof of an agent whose quota is exhausted.
+func (m *Machine) checkQuota(eval *evaluation) (err error) {
+	if !eval.sender.isAgent() {
+		return nil
 	}
-	return q.used.spentUntil(logTime, &con.Limits), q.reason
+	if eval.quota, err = quotaOf(m.enc, m.txn, &eval.sender.agent, eval.conduct, &m.head); err != nil {
+		return err
+	}
+
+	until := eval.quota.used.spentUntil(eval.at.log, &m.constitution.Limits)
+	reason := eval.quota.reason
+	child := eval.sender.child
+	if until == 0 && child != nil && child.ledger.UntilMillis > eval.at.log {
+		until = child.ledger.UntilMillis
+		reason = ReasonChildQuota
+	}
+	if until == 0 {
+		return nil
+	}
+
+	// Nodes hold back a limited sender by its key, but an unlisted sender can take a new key each time.
+	if child != nil && child.unlisted {
+		return refuse(pci.RejectRoleViolation, ReasonChildKey)
+	}
+
+	eval.limited = agentStatus(&eval.sender.agent, eval.standing, eval.at)
+	eval.limited.Until = outcome.Time(eval.at.clockAt(until)) // clients do not know log time
+	return refuse(pci.RejectRateLimited, reason)
 }
 
 func (u usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {

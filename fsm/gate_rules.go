@@ -1,21 +1,18 @@
 package fsm
 
 import (
-	"cmp"
-	"errors"
 	"slices"
+	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
 
 // The constitution's rules judge transitions into computing, because an agent's tool calls are such transitions. The
-// cost is bounded: a few comparisons for each of at most [effect.Max] effects and constitution.RulesMax rules.
+// cost is bounded: a few comparisons for each signed or added effect and each of constitution.RulesMax rules.
 
 // claimedApproval is data.approval of a transition.
 type claimedApproval struct {
@@ -44,9 +41,6 @@ func readCallID(o *pci.Object, name, text string) (call [32]byte) {
 	return call
 }
 
-// operationRead is the only operation_type that needs no effects.
-const operationRead = "read"
-
 func readCleared(data *pci.Object) []string {
 	if !data.Has("cleared") {
 		return nil
@@ -57,81 +51,42 @@ func readCleared(data *pci.Object) []string {
 	return cleared
 }
 
-// needsRules reports whether the rules judge a transition. reason is not "" if its form denies it already.
-func (a *parsedAction) needsRules() (needed bool, reason string) {
-	w := &a.work
-	switch a.step.To {
-	case session.Computing:
-		if w.effects == nil && w.operation.Type != operationRead {
-			return false, reasonEffects
-		}
-		return true, ""
-	case session.Suspended:
-		// It records a call that has run or was stopped. A denial could not prevent anything.
-		return false, ""
-	default:
-		// If the step were accepted, it would look as if the rules had passed its call or checked its approval.
-		describesCall := len(w.effects) > 0 || w.tool != "" || len(w.amounts) > 0
-		if describesCall || w.approval.given || w.request != nil {
-			return false, reasonEffectsState
-		}
-		return false, ""
-	}
+func (w *work) asCall(who *effect.Who) effect.Call {
+	return effect.Call{Who: who, Tool: w.tool, Effects: w.effects}
 }
 
-// decide applies the rules to a transition or a memory.
-func (w *work) decide(rules []effect.Rule, who *effect.Who, fits func(*effect.Rule) bool) effect.Decision {
-	clears := func(rule *effect.Rule) bool {
+// applyRules applies the rules to a call or a memory, and counts it toward their limits. It writes the deciding rule
+// and the trials to out. It checks no approval.
+func (w *work) applyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count countFunc) effect.Verdict {
+	exceeded := map[string]*outcome.Excess{}
+	call := w.asCall(who)
+	call.Clears = func(rule *effect.Rule) bool {
 		_, found := slices.BinarySearch(w.cleared, rule.When.ID)
 		return found
 	}
-	call := effect.Call{Who: who, Tool: w.toolName(), Effects: w.effects, Clears: clears, Fits: fits}
-	return effect.Decide(rules, call)
-}
-
-// toolName returns the tool for rules and requests. A client that signs its own steps may name only the operation, and
-// must not pass a tool's rules by that.
-func (w *work) toolName() string { return cmp.Or(w.tool, w.operation.Name) }
-
-// ruleDecision returns the ruling for a decision, which is nil if no rule applies. reason is "" if the rules let the
-// work pass. If it names a signed approval, the caller must check that too.
-func (w *work) ruleDecision(rules []effect.Rule, decision *effect.Decision) (r *outcome.RuleDecision, reason string) {
-	if decision.Verdict == effect.Allow {
-		return nil, ""
+	call.Fits = func(rule *effect.Rule) bool {
+		exceeded[rule.Name] = count(rule)
+		return exceeded[rule.Name] == nil
 	}
 
-	r = &outcome.RuleDecision{Rule: rules[decision.Rule].Name, Verdict: decision.Verdict}
-	if decision.Effect >= 0 {
-		r.Effect = w.effects[decision.Effect]
-	}
+	decision := effect.Decide(rules, call)
+	w.forbidden = decision.Forbidden
 	for _, i := range decision.Asking {
 		w.asking = append(w.asking, &rules[i])
 	}
-
-	// Only the agent's own key says that there was a click.
-	needsSignature := slices.ContainsFunc(w.asking, func(rule *effect.Rule) bool { return rule.By != "" })
-	switch {
-	case decision.Verdict == effect.Deny:
-		return r, reasonFateRule
-	case w.approval.click && !needsSignature:
-		r.Approval = outcome.ApprovalClick
-		return r, ""
-	case w.approval.given:
-		return r, ""
-	default:
-		return r, reasonApprovalNeeded
+	for _, i := range decision.Trials {
+		out.Trials = append(out.Trials, rules[i].Name)
 	}
-}
+	if decision.Verdict == effect.Allow {
+		return effect.Allow
+	}
 
-// usesApproval reports whether a transition passes only if its signed approval is valid. That does not depend on the
-// region's rules: an agent's machine may have stricter ones, and only the region can tell it whether a person signed.
-func (a *parsedAction) usesApproval() bool {
-	return a.step.To == session.Computing && a.work.approval.given
-}
-
-// onlyAsks reports whether a transition asks for an approval, and so must not run even if no rule of the region asks.
-func (a *parsedAction) onlyAsks() bool {
-	return a.step.To == session.Computing && a.work.request != nil
+	name := rules[decision.Rule].Name
+	out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: decision.Verdict, Above: exceeded[name]}
+	if decision.Effect >= 0 {
+		out.Ruling.Effect = w.effects[decision.Effect]
+	}
+	return decision.Verdict
 }
 
 // approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
@@ -149,132 +104,31 @@ func (w *work) approved(r *outcome.RuleDecision, kind string, used *approval) *o
 	return r
 }
 
-// StepDecision is the decision about a transition under a constitution.
-type StepDecision struct {
-	RuleDecision *outcome.RuleDecision // nil if no rule matched
-	Reason       string                // why the rules deny the transition; "" if they allow it
-	Message      string                // Reason as a sentence
-	Scores       fate.ScoreDecision    // of the gate FATE
-}
-
-// JudgeStep judges payload.data of a session.transition as the state machine does, but without its state. approved says
-// whether the state has a usable approval of the call that the data names. The error is a [*pci.Reject] if the data is
-// malformed. who may be nil; see [effect.Call]. Nothing counts as used of any limit.
-func JudgeStep(
-	con *constitution.Constitution, who *effect.Who, data pci.Value, snr float64, approved bool,
-) (StepDecision, error) {
-	o := pci.ReadObject(data)
-	act := parsedAction{name: action.SessionTransition}
-	act.readStep(o)
-	if err := o.Done(); err != nil {
-		return StepDecision{}, err
-	}
-
-	scores, err := FatePolicy(con)
-	if err != nil {
-		return StepDecision{}, err
-	}
-
-	needed, reason := act.needsRules()
-	decision := StepDecision{Reason: reason}
-	if needed {
-		ruled := act.work.decide(con.Rules, who, func(rule *effect.Rule) bool {
-			asked, valid := act.work.amountFor(&rule.Above)
-			return valid && asked <= rule.Above.Most
-		})
-		decision.RuleDecision, decision.Reason = act.work.ruleDecision(con.Rules, &ruled)
-	}
-
-	if decision.Reason == "" && act.onlyAsks() {
-		decision.Reason = reasonApprovalNeeded
-	}
-	if decision.Reason == "" && act.usesApproval() {
-		if approved {
-			decision.RuleDecision = act.work.approved(decision.RuleDecision, outcome.ApprovalSigned, &approval{})
-		} else {
-			decision.Reason = reasonApprovalNeeded
-		}
-	}
-
-	if decision.Reason != "" {
-		message := ruleMessage(con.Rules, decision.RuleDecision)
-		decision.Message = explainRules(decision.RuleDecision, decision.Reason, message)
-	}
-
-	operation := act.work.scored(snr)
-	decision.Scores = scores.Judge(&operation)
-	return decision, nil
-}
-
 // ruleMessage returns the message of the rule that matched, "" if there is no such rule.
 func ruleMessage(rules []effect.Rule, r *outcome.RuleDecision) string {
-	for i := range rules {
-		if r != nil && rules[i].Name == r.Rule {
-			return rules[i].Message
+	if r == nil {
+		return ""
+	}
+	return messagesOf(rules, []string{r.Rule})
+}
+
+// messagesOf joins the messages of the named rules, including FATE's built-in ones.
+func messagesOf(rules []effect.Rule, names []string) string {
+	var messages []string
+	for _, list := range [][]effect.Rule{rules, {fate.BreakerRule(), fate.SNRRule()}} {
+		for i := range list {
+			if list[i].Message != "" && slices.Contains(names, list[i].Name) {
+				messages = append(messages, list[i].Message)
+			}
 		}
 	}
-	return ""
+	return strings.Join(messages, " ")
 }
 
-// applyRules judges a transition or a memory, and counts it toward the limits. It does not check a signed approval.
-func (m *Machine) applyRules(eval *evaluation) error {
-	var failed error
-	exceeded := map[string]*outcome.Excess{}
-	fits := func(rule *effect.Rule) bool {
-		excess, err := m.countToward(rule, eval)
-		failed = errors.Join(failed, err)
-		exceeded[rule.Name] = excess
-		return excess == nil
-	}
-
-	rules := m.policy.rules
-	who := eval.sender.agent.Who()
-	decision := eval.act.work.decide(rules, &who, fits)
-	if failed != nil {
-		return failed
-	}
-
-	for _, i := range decision.Trials {
-		eval.out.Trials = append(eval.out.Trials, rules[i].Name)
-	}
-	ruling, reason := eval.act.work.ruleDecision(rules, &decision)
-	if ruling != nil {
-		ruling.Above = exceeded[ruling.Rule]
-	}
-
-	eval.out.Ruling = ruling
-	if reason == reasonApprovalNeeded || (reason == "" && eval.act.onlyAsks()) {
-		return m.askPerson(eval)
-	}
-	if reason != "" {
-		return refuse(pci.RejectFateViolation, reason)
-	}
-	return nil
-}
-
-// judgeRules applies the rules to a transition, and uses the approval that the transition names.
-func (m *Machine) judgeRules(eval *evaluation) error {
-	needed, reason := eval.act.needsRules()
-	if reason != "" {
-		return refuse(pci.RejectFateViolation, reason)
-	}
-	if !needed {
-		return nil
-	}
-
-	if err := m.applyRules(eval); err != nil {
-		return err
-	}
-	if eval.act.usesApproval() {
-		return m.spendApproval(eval)
-	}
-	return nil
-}
-
-// fromRules reports whether a denial comes from the constitution's rules, and so does not count against the agent.
+// fromRules reports whether a denial comes from the rules or from an approval. Honest agents get such denials too.
 func fromRules(reason string) bool {
 	switch reason {
-	case reasonFateRule, reasonEffects, reasonEffectsState,
+	case reasonFateRule, reasonEffectsState,
 		outcome.ReasonRequestRejected, outcome.ReasonRequestExpired, outcome.ReasonRequestsFull,
 		reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
 		return true

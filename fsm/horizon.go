@@ -80,7 +80,7 @@ func (e *Entry) lasting() bool {
 
 // age is the last thing that a proof with an entry does. The first one of a day moves the horizon.
 //
-// Other entries must not do that. Those of epochs and breakers are appended in the middle of a proof, which has read
+// Other entries must not do that. Those of epochs are appended in the middle of a proof, which has read
 // its session by then, while re-execution applies them before the proof.
 func (m *Machine) age(e *Entry) error {
 	h := &m.head.History

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -47,6 +48,7 @@ func (m *Machine) sweep() error {
 		{stateCounted, m.sweepTally},
 		{stateLimit, m.sweepRefusals},
 		{stateNumbering, m.sweepNumbering},
+		{stateReputation, m.sweepReputation},
 		{stateRequest, m.sweepRequest},
 	} {
 		ids, err := m.idsFrom(kind.name, from, left+1)
@@ -110,6 +112,13 @@ func (m *Machine) sweepRefusals(key string) error {
 	})
 }
 
+func (m *Machine) sweepReputation(account string) error {
+	delete(m.agents.reputations, account)
+	return deleteIf(m, stateReputation, account, func(violations *reputation.History) bool {
+		return violations.Restored(m.head.TimeMillis / minuteMillis)
+	})
+}
+
 func (m *Machine) sweepRequest(id string) error {
 	return deleteIf(m, stateRequest, id, func(asked *request) bool {
 		return asked.Entry < m.head.History.Horizon && asked.stateAt(m.head.at(m.clock)) == requestGone
@@ -130,7 +139,7 @@ func (m *Machine) sweepConduct(id string) error {
 	}
 
 	delete(m.agents.byID, id)
-	for _, name := range []string{stateConduct, stateLimited, stateAgentSpending} {
+	for _, name := range []string{stateConduct, stateAgentSpending} {
 		m.txn.Delete(stateKeyOf(name, id))
 	}
 	return nil

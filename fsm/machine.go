@@ -9,11 +9,10 @@ import (
 	"sync/atomic"
 
 	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -99,7 +98,6 @@ type rulesInForce struct {
 	region       *federation.Region
 	constitution *constitution.Constitution
 	policy       *documentInForce
-	fate         fate.Policy
 	limits       pci.Thresholds
 	docKeys      map[[32]byte]struct{} // all keys in the document; an agent must not have one of them
 }
@@ -265,8 +263,8 @@ type documentInForce struct {
 	digest     [32]byte
 	doc        *federation.Document
 	policyHash string
-	region     *RegionRules  // may be nil
-	rules      []effect.Rule // the federation's, and then the region's
+	region     *RegionRules         // may be nil
+	applied    *constitution.Policy // the constitution with the region's layer
 }
 
 func documentKey(digest [32]byte) []byte { return append([]byte{keyDocument}, digest[:]...) }
@@ -279,12 +277,6 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	}
 
 	con := &doc.Constitution
-	scores, err := FatePolicy(con)
-	if err != nil {
-		return err
-	}
-
-	m.fate = scores
 	m.doc = doc
 	m.region = region
 	m.constitution = con
@@ -327,7 +319,6 @@ type Result struct {
 	VotersChanged bool      // an operator changed the voters
 	Transfer      *[32]byte // node key of the voter to which an operator transfers leadership
 	Attested      *Attested // result of a command of attestation
-	BreakersMoved bool      // an agent's breaker changed its state
 }
 
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
@@ -393,11 +384,15 @@ func (m *Machine) execute(c *Command, res *Result) error {
 	m.clock = max(cmd.StampMillis, 0)
 	switch cmd.Kind {
 	case kindProofs:
-		return m.applyProofs(c, cmd.Proofs, res)
+		analyses, err := m.enc.decodeAnalyses(&cmd)
+		if err != nil {
+			return err
+		}
+		return m.applyProofs(c, cmd.Proofs, analyses, res)
 	case kindAdopt:
 		m.attached = cmd.Payload
 		defer func() { m.attached = nil }()
-		return m.applyProofs(c, cmd.Proofs, res)
+		return m.applyProofs(c, cmd.Proofs, make([]*outcome.Analysis, len(cmd.Proofs)), res)
 	case kindGenesis:
 		return m.applyGenesis(cmd.Payload)
 	case kindRaise:
@@ -416,7 +411,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 }
 
 // applyProofs evaluates the proofs of a command in order, and puts a receipt for each into res.
-func (m *Machine) applyProofs(c *Command, proofs []shared, res *Result) error {
+func (m *Machine) applyProofs(c *Command, proofs []shared, analyses []*outcome.Analysis, res *Result) error {
 	res.Receipts = make([]Receipt, len(proofs))
 	for i, canonical := range proofs {
 		env, err := c.proof(i, canonical)
@@ -426,7 +421,7 @@ func (m *Machine) applyProofs(c *Command, proofs []shared, res *Result) error {
 			continue
 		}
 
-		res.Receipts[i], err = m.proof(env, res)
+		res.Receipts[i], err = m.proof(env, analyses[i], res)
 		if err != nil {
 			return err
 		}

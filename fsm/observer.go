@@ -14,13 +14,13 @@ type Layer uint8
 
 // The layers, in the order in which they see a proof.
 const (
-	LayerClaims  Layer = iota // IHSAN, SNR, pass rate, POLICY
+	LayerClaims  Layer = iota // IHSAN, SNR, POLICY
 	LayerNTU                  // the session's unit observes
 	LayerFATE                 // rules of the constitution, and the four scores
 	LayerSession              // the step and its node's hash
-	LayerBudget               // allocation and charge
+	LayerBudget               // the count of calls
 	LayerMarket               // licenses, steps and epochs of the market
-	LayerConduct              // outcome, unit and pass rate of the agent
+	LayerConduct              // the agent's reputation
 	LayerLedger               // the entry and the replay window
 )
 

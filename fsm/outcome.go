@@ -9,9 +9,8 @@ import (
 type Outcome struct {
 	outcome.Proof // kind proof
 
-	Breaker *BreakerDecision // kind breaker
-	Epoch   *outcome.Epoch   // kind epoch
-	Step    *DocumentStep    // kind document
+	Epoch *outcome.Epoch // kind epoch
+	Step  *DocumentStep  // kind document
 
 	DocumentDigest string // genesis: the federation document in force
 	Document       int64  // genesis: its version
@@ -28,8 +27,6 @@ func (o *Outcome) fields(m *pci.Fields, kind string) {
 	case EntryVersion:
 		m.Text("program", &o.Program, actionShownMax)
 		m.Int("state_version", &o.StateVersion)
-	case EntryBreaker:
-		made(&o.Breaker).fields(m)
 	case EntryEpoch:
 		made(&o.Epoch).Fields(m)
 	case EntryDocument:

@@ -7,9 +7,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
@@ -18,25 +17,34 @@ const minuteMillis = 60_000
 
 // evaluation is the evaluation of one proof.
 type evaluation struct {
-	env     *pci.Envelope
-	act     *parsedAction // reused for all proofs, to save allocations
-	sender  sender
-	at      moment
-	unseen  bool                 // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
-	session *sessionRecord       // that the proof names; nil if there is none, see [Machine.checkTip]
-	newest  int64                // index of the entry that changed that session last
-	parent  int64                // index of the entry that made the tip which the proof names
-	ntu     *ntu.State           // of the session after a transition
-	change  *change              // what the proof changes in a session; nil if nothing
-	asks    *requestChange       // set if the proof makes a request
-	conduct *conduct             // of the agent; nil for other senders
-	quota   quota                // of the agent, before this proof
-	limited *outcome.AgentStatus // of the agent, if its breaker or its quota denied the proof
-	out     outcome.Proof
+	env      *pci.Envelope
+	analysis *outcome.Analysis // by the leader; may be nil
+	act      *parsedAction     // reused for all proofs, to save allocations
+	sender   sender
+	at       moment
+	unseen   bool           // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
+	asks     *requestChange // set if the proof makes a request
+	out      outcome.Proof
+
+	// These describe the session that the proof names; see [Machine.checkTip].
+	session *sessionRecord // nil if there is none
+	newest  int64          // index of the entry that changed it last
+	parent  int64          // index of the entry that made the tip which the proof names
+	from    string         // state of that tip
+	change  *change        // what the proof changes; nil if nothing
+
+	// These are set only if the sender is an agent.
+	conduct    *conduct
+	reputation *reputation.History
+	standing   reputation.Status
+	registered bool                 // this proof has registered the agent, whatever its outcome
+	violation  bool                 // a gate found something that costs reputation
+	quota      quota                // before this proof
+	limited    *outcome.AgentStatus // set if the quota denied the proof
 }
 
-// proof evaluates one proof. A denial is a receipt. An error means that this replica must stop.
-func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
+// proof evaluates one proof. analysis may be nil. A denial is a receipt. An error means that this replica must stop.
+func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Result) (Receipt, error) {
 	rec := Receipt{
 		Digest:     env.Digest(),
 		EnvelopeID: env.EnvelopeID,
@@ -55,7 +63,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	}
 
 	eval := &m.current
-	*eval = evaluation{env: env, act: eval.act, at: m.head.at(m.clock)}
+	*eval = evaluation{env: env, analysis: analysis, act: eval.act, at: m.head.at(m.clock)}
 
 	// A retry of a proof that is in the ledger gets the receipt of the first attempt.
 	eval.unseen = m.unseen(env, eval.at)
@@ -71,7 +79,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		}
 	}
 
-	err := m.admitAndCatchUp(eval, res)
+	err := m.admitAndCatchUp(eval)
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		rec.Code = rej.Code
 		rec.Reason = rej.Detail
@@ -100,7 +108,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		if eval.conduct != nil {
 			// The leader denies further proofs of this agent until that time.
 			nextMinute := (eval.at.log/minuteMillis + 1) * minuteMillis
-			rec.Agent = eval.conduct.status(eval.at.log, m.constitution)
+			rec.Agent = agentStatus(&eval.sender.agent, eval.standing, eval.at)
 			rec.Agent.Until = outcome.Time(eval.at.clockAt(nextMinute))
 		}
 		return rec, nil
@@ -108,6 +116,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 
 	entry := m.nextEntry(EntryProof, eval.at.log, Outcome{Proof: eval.out})
 	entry.Envelope = env
+	entry.Analysis = analysis
 	rec, err = m.append(&entry, eval.change)
 	if err != nil {
 		return rec, err
@@ -118,13 +127,15 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	return rec, m.age(&entry)
 }
 
-// admitAndCatchUp runs all gates whose denials make no entry. On the way, it appends the entries that are due before
-// the proof: changes of its agent's breaker, and the settlement of the market.
-func (m *Machine) admitAndCatchUp(eval *evaluation, res *Result) error {
+// admitAndCatchUp runs all gates whose denials make no entry. Then it settles the market, if that is due.
+func (m *Machine) admitAndCatchUp(eval *evaluation) error {
 	if err := m.admit(eval); err != nil {
 		return err
 	}
-	if err := m.runBreaker(eval, res); err != nil {
+	if err := m.checkQuota(eval); err != nil {
+		return err
+	}
+	if err := m.checkAnalysis(eval); err != nil {
 		return err
 	}
 	return m.settleDue(eval.at.log)
@@ -133,10 +144,9 @@ func (m *Machine) admitAndCatchUp(eval *evaluation, res *Result) error {
 // decide judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
 // reached its limit of denials in this minute. Such a proof gets no entry.
 func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
-	eval.out = outcome.Proof{Details: outcome.Details{Session: eval.act.step.Session}}
-	if targets := eval.act.work.targets; targets.Rated() {
-		eval.out.Targets = &outcome.Rating{Targets: targets, MeasuredSNR: targets.SNR()}
-	}
+	eval.out.Session = eval.act.step.Session
+	eval.out.From = eval.from
+	eval.out.Targets = eval.act.work.rating()
 
 	accessBefore := m.head.Access
 	err = m.judge(eval)
@@ -167,6 +177,9 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
 		if child == nil {
 			limited, err = m.countRefusal(eval.env.Sender.PublicKey, rej, eval.at.log)
+
+			// A proof that changes the state must have an entry, or mirrors would diverge.
+			limited = limited && !eval.registered && !eval.needsPenalty()
 			if limited || err != nil {
 				return limited, err
 			}
@@ -195,10 +208,10 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	o.State = ""
 	o.Record = ""
 	o.NTU = nil
-	if !fromRules(rej.Detail) {
+	if rej.Code != pci.RejectFateViolation {
 		o.Ruling = nil // the approval that let the step pass the rules was not spent
 	}
-	if o.Budget != nil && o.Budget.Over == nil {
+	if rej.Code != pci.RejectBudgetExceeded {
 		o.Budget = nil
 	}
 }
@@ -207,48 +220,6 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 // an unknown agent whose first proof was denied.
 func (eval *evaluation) onRecord() bool {
 	return eval.sender.isAgent() && (!eval.sender.newcomer || eval.out.Code == pci.Success)
-}
-
-// recordConduct adds the outcome to the agent's conduct, and the agent's new status to the outcome.
-func (m *Machine) recordConduct(eval *evaluation) error {
-	if !eval.onRecord() {
-		return nil
-	}
-	defer m.leave(m.enter(LayerConduct))
-
-	c := eval.conduct
-	measured, value := eval.measured()
-	if eval.out.Code == pci.Success && eval.act.step.To == session.Failed {
-		c.Failed++
-	}
-	if err := c.count(eval.at.log, eval.out.Code, measured, value); err != nil {
-		return err
-	}
-
-	eval.out.Agent = c.status(eval.at.log, m.constitution)
-	if eval.out.Reason == reasonPassRate {
-		margin := m.constitution.Thresholds.PassRateMargin
-		allowedFrom := c.claimAllowedMillis(eval.at.log, eval.env.Metadata.SNRScore, margin)
-		eval.out.Agent.EnoughFrom = outcome.Time(allowedFrom)
-	}
-
-	m.conductMoved(eval.sender.agent.ID)
-	return nil
-}
-
-// measured reports whether a proof counts toward the agent's pass rate, and with which value. An accepted
-// transition counts as 1, unless it leads to failed. A denial because a score is below its minimum counts as 0. Other
-// denials can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
-// agent could improve its record with them for free.
-func (eval *evaluation) measured() (measured bool, value float64) {
-	switch eval.out.Code {
-	case pci.Success:
-		return eval.act.name == action.SessionTransition && eval.act.step.To != session.Failed, 1
-	case pci.RejectIhsanBelowMin, pci.RejectSNRBelowMin, pci.RejectFateViolation:
-		return eval.out.Reason == reasonIhsan || eval.out.Reason == reasonSNR || eval.out.Reason == reasonFate, 0
-	default:
-		return false, 0
-	}
 }
 
 // clip shortens the name of an action for a receipt. It removes a character that was cut in half, because nodes reject
@@ -355,8 +326,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return nil
 	}
 
-	eval.conduct, err = m.conductOf(eval.sender.agent.ID)
-	return err
+	return m.loadStanding(eval)
 }
 
 // findSender returns who signed a proof, or denies an unknown or revoked signer.
@@ -480,7 +450,7 @@ func (m *Machine) judge(eval *evaluation) error {
 	}
 
 	if from.newcomer {
-		if err := m.putAgent(from.agent, eval.at.log); err != nil {
+		if err := m.registerNewcomer(eval); err != nil {
 			return err
 		}
 	}
@@ -489,6 +459,23 @@ func (m *Machine) judge(eval *evaluation) error {
 		return err
 	}
 	return m.countLasting(eval)
+}
+
+// registerNewcomer registers an unknown agent in an open region. Usually a denial undoes that.
+func (m *Machine) registerNewcomer(eval *evaluation) error {
+	if err := m.putAgent(eval.sender.agent, eval.at.log); err != nil || !eval.act.isCall() {
+		return err
+	}
+	if err := m.countLasting(eval); err != nil {
+		return err
+	}
+
+	// A tool call registers its agent even if it is denied, as session.open would have. Otherwise the agent could not
+	// ask for approval, and its violations would be free.
+	m.scratch.Merge()
+	eval.sender.newcomer = false
+	eval.registered = true
+	return nil
 }
 
 // checkOperators denies a change of the region if too few of its operators have signed it.
@@ -513,14 +500,6 @@ func (m *Machine) checkClaims(eval *evaluation) error {
 			reason = reasonSNR
 		}
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reason}
-	}
-
-	if eval.conduct != nil {
-		thresholds := &m.constitution.Thresholds
-		supported := eval.conduct.claimMax(eval.at.log, thresholds.PassRateMargin, thresholds.PassRateAfter)
-		if eval.env.Metadata.SNRScore > supported+claimTolerance {
-			return &pci.Reject{Code: pci.RejectSNRBelowMin, Detail: reasonPassRate}
-		}
 	}
 
 	if err := eval.env.CheckPolicy(m.limits); err != nil {

@@ -18,7 +18,6 @@ import (
 const (
 	reasonIhsan          = "ihsan-below-min"
 	reasonSNR            = "snr-below-min"
-	reasonPassRate       = "snr-above-pass-rate" //nolint:gosec // no password
 	reasonPolicy         = "policy-hash-differs"
 	reasonOperatorsOnly  = "operators-only"
 	reasonOperatorsFew   = "operators-too-few"
@@ -37,13 +36,11 @@ const (
 	reasonLastVoter      = "last-voter"
 	reasonFate           = "fate-below-min"
 	reasonFateRule       = "fate-rule-denies"
-	reasonEffects        = "effects-missing"
 	reasonEffectsState   = "effects-not-judged"
-	reasonBudgetNone     = "budget-none"
-	reasonBudgetOver     = "budget-exceeded"
-	reasonBreaker        = "breaker"      // of a denial without an entry
-	reasonQuota          = "quota"        // of a denial without an entry
-	ReasonSharedQuota    = "shared-quota" // the same, of all agents that registered themselves
+	reasonTierFixed      = "budget-tier-fixed"
+	ReasonAnalysisStale  = "analysis-stale" // of a denial without an entry; the same proof may be sent again
+	reasonQuota          = "quota"          // of a denial without an entry
+	ReasonSharedQuota    = "shared-quota"   // the same, of all agents that registered themselves
 	reasonNeedsQuorum    = "needs-quorum"
 	reasonOneRegion      = "one-region"
 	reasonVersionNotNext = "version-not-next"
@@ -131,9 +128,9 @@ var sentences = map[string]string{
 		"make a new node key, since an old one never votes again.",
 	reasonVotersFull: fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.",
 		votersMax),
-	reasonLastVoter: "The last voter cannot be removed; add another first.",
-	reasonEffects: "A step into computing must say in data.effects what it does, unless its operation_type is read; " +
-		"an empty list means that it does nothing. docs/reference/governance.md has the vocabulary.",
+	reasonLastVoter:     "The last voter cannot be removed; add another first.",
+	ReasonAnalysisStale: "The region's rules or agents changed while the call was being analyzed; send it again.",
+	reasonFate:          "The call fails FATE's fidelity, accountability or transparency; its scores say why.",
 	reasonEffectsState: "The rules judge only steps into computing, " +
 		"so this step must have no effects, tool, amounts, request or signed approval. " +
 		"Leave them out, or go to computing.",
@@ -188,8 +185,9 @@ var sentences = map[string]string{
 	reasonRulesChanged: "The region's rules or the federation document have changed since this was signed; " +
 		"look at them with `bizra constitution show`, and try again.",
 	reasonRulesOlder: "The region's rules in force have a later timestamp than this proof; check the clock, and try again.",
-	reasonBudgetNone: "data.use charges a budget, but the session has none yet; " +
-		"it gets one with a standard step to computing.",
+	reasonTierFixed:  "Only a session's first proof chooses its tier; leave data.tier out, or open a new session.",
+	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. " +
+		"If this is not a loop, continue in a new session, whose first proof can choose a larger data.tier.",
 	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +
 		"An operator must first register it, with the same id and key: `bizra agent register`. " +
 		"If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
@@ -238,15 +236,16 @@ var sentences = map[string]string{
 		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
 	session.ReasonSessionExists: "A session with this id exists; choose another id, or continue from its head.",
 	session.ReasonSessionUnknown: "No session with this id exists here, or it was idle for limits.history_days; " +
-		"open it first with session.open.",
+		"to open it, set payload.state_hash to document_digest from GET /v1/policy.",
 	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step came first or the " +
 		"step before it was not accepted; read the session's tips and sign again.",
 	session.ReasonOtherDocument: "payload.state_hash of session.open is not the digest of the federation document " +
 		"in force; read document_digest from GET /v1/policy, and sign again with that one.",
 	session.ReasonAgentNotNamed: "Only the agent that opened the session, or one that it named then, " +
 		"may take a step in it.",
-	session.ReasonStepNotAllowed: "No step leads from the session's state to this one. The usual order is active, " +
-		"computing, validated, committed, and active again; docs/reference/protocol.md has the table of steps.",
+	session.ReasonStepNotAllowed: "No path leads from the session's state to data.to. Only a call that is reported " +
+		"done becomes validated and committed, and a recovery leads from failed to recovered.",
+	session.ReasonNoRunningCall:  "data.previous reports the result of a running call, but there is none; leave it out.",
 	session.ReasonRecoveryReason: "A step of type recovery must give a reason.",
 	session.ReasonTooManyTips: fmt.Sprintf("A session has at most %d tips; merge or end some first.",
 		session.TipsMax),

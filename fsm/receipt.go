@@ -18,7 +18,7 @@ type Receipt struct {
 	TimeMillis      int64    `cbor:"8,keyasint,omitempty"` // log time of the entry, Unix milliseconds
 	Action          string   `cbor:"9,keyasint,omitempty"`
 	AgentID         string   `cbor:"10,keyasint,omitempty"`
-	outcome.Details          // of the entry; without one, of a denial by the agent's breaker or quota
+	outcome.Details          // of the entry; without one, of a denial by the agent's quota
 	// RuleMessage is the message of the rule in Ruling, if its constitution is still in force.
 	RuleMessage string `cbor:"19,keyasint,omitempty"`
 	// Claim is the ihsan_score or snr_score for which the proof was denied, and ClaimMin the lowest one with which

@@ -254,8 +254,6 @@ func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
 		err = m.reexecuteGenesis(entry)
 	case entry.Kind == EntryVersion:
 		err = m.reexecuteVersion(entry)
-	case entry.Kind == EntryBreaker:
-		err = m.reexecuteBreaker(entry)
 	case entry.Kind == EntryEpoch:
 		err = m.reexecuteEpoch(entry)
 	case entry.Kind == EntryDocument:
@@ -263,7 +261,7 @@ func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
 	case entry.namesDocument():
 		err = m.reexecuteNaming(entry)
 	default:
-		_, err = m.proof(entry.Envelope, &Result{})
+		_, err = m.proof(entry.Envelope, entry.Analysis, &Result{})
 	}
 
 	if err != nil {

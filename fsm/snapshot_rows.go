@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ledger"
 )
 
@@ -52,7 +51,7 @@ func (imp *Import) survey(index int64, data []byte) error {
 	}
 
 	payload := &entry.Envelope.Payload
-	if payload.Action == action.SessionOpen {
+	if entry.OpensSession() {
 		note.Opened = true
 	} else if payload.StateHash != note.Head {
 		imp.txn.Set(noteKey(noteParent, payload.StateHash), indexBytes(0))
@@ -167,7 +166,7 @@ func (imp *Import) link(index int64, entry *Entry, step *row) (err error) {
 		return err
 	}
 
-	if payload := &entry.Envelope.Payload; payload.Action != action.SessionOpen {
+	if payload := &entry.Envelope.Payload; !entry.OpensSession() {
 		step.number = uint32(max(note.Number, 1)) //nolint:gosec // a ledger has fewer entries
 		step.previous = note.Previous
 		if step.parent, err = imp.parent(payload.StateHash, note.Previous); err != nil {

@@ -46,7 +46,6 @@ const (
 	stateKey      = "key/"      // ‖ public key of an agent: its agent_id
 	stateApproval = "approval/" // ‖ account: approvals of its calls; see [Agent.account]
 	stateConduct  = "conduct/"  // ‖ agent_id
-	stateLimited  = "limited/"  // ‖ agent_id: state of the agent's breaker, unless it is clear
 	stateLimit    = "limit/"    // ‖ public key
 	stateVoters   = "voters"
 	stateSpent    = "spent/" // ‖ node key of a removed voter: index of the entry that removed it
@@ -64,6 +63,8 @@ const (
 	stateErasure = "erasure/" // ‖ index: the texts that this entry erased
 	stateLasting = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
 	stateSweep   = "sweep"    // key at which [Machine.sweep] continues
+
+	stateReputation = "reputation/" // ‖ account, if it has had a violation
 
 	stateRegionRules = "region-rules"
 	stateCounted     = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
@@ -134,6 +135,7 @@ type Agent struct {
 	RegisteredMillis int64     // log time
 	RevokedMillis    int64     // log time; 0 unless revoked
 	Approver         bool      // may approve calls of other agents of the same owner, and for its teams
+	Attended         bool      // runs on a person's machine, so a click there can approve a call
 	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
 	Admitted         *Admitted // nil unless an invitation admitted it
 	Name             string    // that it shares with its replicas: that of an invitation for agents, or ""

@@ -1,8 +1,9 @@
 package fsm
 
 import (
-	"fmt"
 	"strings"
+
+	"github.com/bizra/bizra/fsm/reputation"
 )
 
 // cachedAgentsMax is the number of agents in the cache.
@@ -14,6 +15,9 @@ type agentCache struct {
 	byID     map[string]*cachedAgent // by agent id
 	moved    []*cachedAgent          // whose conduct is not in the transaction yet
 	registry int                     // number of changes of the registry; each makes all cached agent records stale
+
+	// reputations are by account. Most accounts have no record, and the store is slow to say so.
+	reputations map[string]*reputation.History
 }
 
 // cachedAgent is a cached agent.
@@ -25,7 +29,9 @@ type cachedAgent struct {
 	moved    bool     // conduct is not in the transaction yet
 }
 
-func newAgentCache() agentCache { return agentCache{byID: map[string]*cachedAgent{}} }
+func newAgentCache() agentCache {
+	return agentCache{byID: map[string]*cachedAgent{}, reputations: map[string]*reputation.History{}}
+}
 
 func (s *agentCache) of(id string) *cachedAgent {
 	k := s.byID[id]
@@ -73,21 +79,22 @@ func (m *Machine) conductMoved(id string) {
 	}
 }
 
-// hasConduct reports whether the state has a conduct of the agent.
-func (m *Machine) hasConduct(id string) (bool, error) {
-	if k := m.agents.byID[id]; k != nil && k.moved {
-		return true, nil
+// reputationOf returns the history of an account's violations. Whoever changes it must save it.
+func (m *Machine) reputationOf(account string) (*reputation.History, error) {
+	if cached := m.agents.reputations[account]; cached != nil {
+		return cached, nil
 	}
-	return has(m.txn, stateKeyOf(stateConduct, id))
+
+	violations, err := loadReputation(m.enc, m.txn, account)
+	if err == nil {
+		m.agents.reputations[account] = violations
+	}
+	return violations, err
 }
 
 // writeConducts adds the changed conducts to the transaction.
 func (m *Machine) writeConducts() error {
 	for i, k := range m.agents.moved {
-		var err error
-		if k.conduct.Unit, err = k.conduct.unit.AppendBinary(k.conduct.Unit[:0]); err != nil {
-			return fmt.Errorf("keep the conduct of agent %q: %w", k.id, err)
-		}
 		if err := save(m.enc, m.txn, stateKeyOf(stateConduct, k.id), k.conduct); err != nil {
 			return err
 		}
@@ -108,5 +115,6 @@ func (m *Machine) boundAgentCache() error {
 		return err
 	}
 	clear(m.agents.byID)
+	clear(m.agents.reputations)
 	return nil
 }

@@ -147,8 +147,16 @@ func (e *Entry) node() (*session.Node, error) {
 	n := a.step.Node(state)
 	n.Data = session.Hash(pci.DigestOf(e.Envelope.Payload.Data))
 	n.NTU = e.Outcome.NTU
-	if f := e.Outcome.Fate; f != nil {
-		n.Fate = &session.Scored{Scores: f.Scores, Composite: f.Composite}
+	n.Fate = e.Outcome.Fate
+
+	from := session.Init
+	if e.OpensSession() {
+		n.Parents = nil // state_hash names the federation document
+	} else {
+		from, _ = session.ParseState(e.Outcome.From) // the machine wrote it
+	}
+	if n.Type == session.Standard {
+		n.Via, _ = from.Toward(state, n.Previous) // the step was accepted, so it has a path
 	}
 	return n, nil
 }
@@ -250,7 +258,7 @@ func (v *View) Session(id string) (*SessionState, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.state()
+	return r.state(v.constitution())
 }
 
 func (v *View) session(id string) (*sessionRecord, int64, error) {

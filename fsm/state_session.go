@@ -4,21 +4,19 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/x448/float16"
-
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/session"
 )
 
 // sessionRecord is the state's record of a session. [sessionRecord.appendTo] encodes it, and the CBOR library decodes
 // it.
 type sessionRecord struct {
-	_        struct{} `cbor:",toarray"`
-	Session  session.Session
-	Unit     []byte      // NTU over the observations of the transitions; empty before the first one
-	Failed   int64       // number of transitions to failed
-	SNRSum   float64     // sum of the snr_scores of accepted transitions
-	SNRCount int64       // number of these scores
-	Budgets  []tipBudget // of the tips that have one
+	_       struct{} `cbor:",toarray"`
+	Session session.Session
+	Unit    []byte // NTU over the reported results; empty before the first one
+	Failed  int64  // number of reported failures
+	Tier    budget.Tier
+	Calls   int64 // number of accepted tool calls
 }
 
 // appendTo appends the record in CBOR's core deterministic encoding (RFC 8949, section 4.2.1). Each struct is an array
@@ -26,7 +24,7 @@ type sessionRecord struct {
 func (r *sessionRecord) appendTo(b []byte) []byte {
 	s := &r.Session
 	out := cborWriter{b}
-	out.head(cborArray, 6) // fields of sessionRecord
+	out.head(cborArray, 5) // fields of sessionRecord
 
 	out.head(cborArray, 7) // fields of session.Session
 	out.text(s.ID)
@@ -47,12 +45,8 @@ func (r *sessionRecord) appendTo(b []byte) []byte {
 
 	out.bytes(r.Unit)
 	out.int(r.Failed)
-	out.float(r.SNRSum)
-	out.int(r.SNRCount)
-	out.slice(cborArray, len(r.Budgets), r.Budgets == nil)
-	for i := range r.Budgets {
-		out.budget(&r.Budgets[i])
-	}
+	out.int(int64(r.Tier))
+	out.int(r.Calls)
 	return out.b
 }
 
@@ -63,16 +57,6 @@ func (w *cborWriter) tip(t *session.Tip) {
 	w.int(t.Index)
 }
 
-func (w *cborWriter) budget(b *tipBudget) {
-	w.head(cborArray, 8)
-	w.bytes(b.Tip[:])
-	w.text(b.Task)
-	w.text(b.Tier)
-	for _, n := range [...]int64{b.TimeMillis, b.Tokens, b.Iterations, b.Depth, b.Tracks} {
-		w.int(n)
-	}
-}
-
 // The first byte of an item of CBOR, without its argument.
 const (
 	cborUnsigned = 0x00
@@ -81,9 +65,6 @@ const (
 	cborText     = 0x60
 	cborArray    = 0x80
 	cborNull     = 0xf6
-	cborFloat16  = 0xf9
-	cborFloat32  = 0xfa
-	cborFloat64  = 0xfb
 )
 
 // cborWriter appends items of CBOR, each in its shortest form.
@@ -131,17 +112,4 @@ func (w *cborWriter) text(s string) {
 func (w *cborWriter) bytes(b []byte) {
 	w.slice(cborBytes, len(b), b == nil)
 	w.b = append(w.b, b...)
-}
-
-// float writes a finite number with the fewest bits that keep its value.
-func (w *cborWriter) float(f float64) {
-	single := float32(f)
-	switch half := float16.Fromfloat32(single); {
-	case float64(half.Float32()) == f:
-		w.b = binary.BigEndian.AppendUint16(append(w.b, cborFloat16), half.Bits())
-	case float64(single) == f:
-		w.b = binary.BigEndian.AppendUint32(append(w.b, cborFloat32), math.Float32bits(single))
-	default:
-		w.b = binary.BigEndian.AppendUint64(append(w.b, cborFloat64), math.Float64bits(f))
-	}
 }

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
@@ -20,21 +19,10 @@ func freeText(o *pci.Object, name string) string {
 	return o.OptionalText(name, session.ReasonBytesMax)
 }
 
-// hasText reports whether a value is a text that is not empty, or the digest of one. ok is false for other values.
-func hasText(v pci.Value, bytesMax int) (has, ok bool) {
+// isText reports whether a value is a text of at most bytesMax bytes, or the digest of one.
+func isText(v pci.Value, bytesMax int) bool {
 	if _, isDigest := detached.ParseDigest(v); isDigest {
-		return true, true
+		return true
 	}
-	return v.String() != "", v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
-}
-
-// measureInput returns the length and the entropy of data.input. A digest of an input has both.
-func (w *work) measureInput() (budget.Text, error) {
-	if d, ok := detached.ParseDigest(w.input); ok {
-		return budget.Text{Length: int(d.Length), Entropy: d.Entropy}, nil
-	}
-	if !w.operation.HasInput {
-		return budget.Measure("")
-	}
-	return budget.Measure(w.input.Canonical())
+	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
 }

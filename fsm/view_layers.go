@@ -3,31 +3,23 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/session"
-	"github.com/bizra/bizra/fsm/store"
 )
 
-// SessionState is a session with its NTU state and its budgets.
+// SessionState is a session with its NTU state and its budget.
 type SessionState struct {
 	session.Session
-	NTU     *ntu.State                      // nil before the first transition
-	Failed  int64                           // number of transitions to failed
-	Budgets map[session.Hash]outcome.Budget // by tip
+	NTU    *ntu.State // nil before the first reported result
+	Failed int64      // number of reported failures
+	Budget outcome.Budget
 }
 
-func (r *sessionRecord) state() (*SessionState, error) {
-	s := &SessionState{
-		Session: r.Session,
-		Failed:  r.Failed,
-		Budgets: make(map[session.Hash]outcome.Budget, len(r.Budgets)),
-	}
-
-	for _, b := range r.Budgets {
-		s.Budgets[b.Tip] = *r.budgetOf(b.Tip)
-	}
-
+func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, error) {
+	s := &SessionState{Session: r.Session, Failed: r.Failed, Budget: r.budget(con)}
 	if len(r.Unit) > 0 {
 		u, err := r.unit()
 		if err != nil {
@@ -40,8 +32,9 @@ func (r *sessionRecord) state() (*SessionState, error) {
 	return s, nil
 }
 
-// Conduct returns how an agent's proofs ended and what it may do now, or [ErrNotFound].
-func (v *View) Conduct(id string) (*outcome.Conduct, error) {
+// Conduct returns how an agent's proofs ended and what it may do now, or [ErrNotFound]. A reputation recovers without
+// entries, so the caller passes its clock in Unix milliseconds. 0 stands for the time of the latest entry.
+func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 	a, err := v.Agent(id)
 	if err != nil {
 		return nil, err
@@ -62,42 +55,41 @@ func (v *View) Conduct(id string) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
-	t := v.head.TimeMillis
-	all := &outcome.Conduct{
-		AgentStatus: *c.status(t, con), Accepted: c.Accepted, Refused: c.Refused, Failed: c.Failed,
-		NTU: c.unit.State(), Observed: c.unit.Count(), DecidedAt: outcome.Time(c.SinceMillis),
+	violations, err := loadReputation(v.enc, v.snap, a.account())
+	if err != nil {
+		return nil, err
 	}
-	until, _ := limited(q, c, t, con)
-	all.Until = outcome.Time(until)
-	all.Quotas = q.used.quotas(t, &con.Limits)
+
+	now := v.momentAt(nowMillis)
+	status := agentStatus(a, violations.At(now.minute(), con.Breaker), now)
+	all := &outcome.Conduct{AgentStatus: *status, Accepted: c.Accepted, Refused: c.Refused}
+
+	all.Until = outcome.Time(q.used.spentUntil(v.head.TimeMillis, &con.Limits))
+	all.Quotas = q.used.quotas(v.head.TimeMillis, &con.Limits)
 	all.Quotas.Shared = q.reason != reasonQuota
 	return all, nil
 }
 
-// Limited is an agent whose breaker is not clear.
-type Limited struct {
-	Agent   Agent
-	Breaker outcome.BreakerState
+// momentAt returns the moment at a reading of the clock, but none before the latest entry.
+func (v *View) momentAt(nowMillis int64) moment {
+	return v.head.at(max(nowMillis, v.head.TimeMillis-v.head.AheadMillis))
 }
 
-// Limited lists agents whose breakers are not clear, sorted by id, at most countMax.
-func (v *View) Limited(countMax int) (all []Limited, err error) {
-	lower, upper := stateRange(stateLimited)
+// OpenBreakers counts the open circuit breakers. The instances of an agent share one. nowMillis is as in
+// [View.Conduct].
+func (v *View) OpenBreakers(nowMillis int64) (count int, err error) {
+	minute := v.momentAt(nowMillis).minute()
+	lower, upper := stateRange(stateReputation)
 	err = v.snap.Scan(lower, upper, func(key, value []byte) error {
-		if len(all) >= countMax {
-			return store.ErrEnough
-		}
-
-		var l Limited
-		if err := v.enc.dec.Unmarshal(value, &l.Breaker); err != nil {
+		var violations reputation.History
+		if err := v.enc.dec.Unmarshal(value, &violations); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 
-		a, err := v.Agent(string(key[len(lower):]))
-		l.Agent = *a
-		all = append(all, l)
-		return err
+		if violations.At(minute, v.constitution().Breaker).Open {
+			count++
+		}
+		return nil
 	})
-
-	return all, err
+	return count, err
 }

@@ -3,7 +3,6 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/detached"
@@ -156,7 +155,7 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 
 	shown := &Request{
 		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
-		Rules: asked.Rules, Message: messagesOf(v.doc.rules, asked.Rules),
+		Rules: asked.Rules, Message: messagesOf(v.doc.applied.Rules, asked.Rules),
 		By: v.approvalReader().demandsOf(asked.Rules),
 	}
 
@@ -165,7 +164,7 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 	if err == nil {
 		shown.AskedMillis = entry.ClockMillis()
 		shown.Session = entry.Outcome.Session
-		shown.readTerms(pci.ReadObject(entry.Envelope.Payload.Data), asked.Memory)
+		shown.readTerms(entry, asked.Memory)
 	} else if !errors.Is(err, store.ErrPruned) {
 		return nil, err
 	}
@@ -193,17 +192,8 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 	return shown, nil
 }
 
-func messagesOf(rules []effect.Rule, names []string) string {
-	var messages []string
-	for i := range rules {
-		if rules[i].Message != "" && slices.Contains(names, rules[i].Name) {
-			messages = append(messages, rules[i].Message)
-		}
-	}
-	return strings.Join(messages, " ")
-}
-
-func (r *Request) readTerms(data *pci.Object, isMemory bool) {
+func (r *Request) readTerms(entry *Entry, isMemory bool) {
+	data := pci.ReadObject(entry.Envelope.Payload.Data)
 	if isMemory {
 		r.Memory = new(memory.ReadStore(data))
 		r.Text = r.Memory.Text
@@ -214,12 +204,16 @@ func (r *Request) readTerms(data *pci.Object, isMemory bool) {
 
 	var asked work
 	asked.read(data)
+	if entry.Analysis != nil {
+		asked.addAmounts(entry.Analysis.Amounts)
+	}
+
 	r.Text = r.Call
-	r.Tool = asked.toolName()
-	r.Effects = asked.effects
+	r.Tool = asked.tool
+	r.Effects = entry.Effects()
 	r.Amounts = map[string]int64{}
 	for _, given := range asked.amounts {
-		r.Amounts[given.argument] = given.millionths
+		r.Amounts[given.Argument] = given.Millionths
 	}
 }
 

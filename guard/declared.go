@@ -12,15 +12,10 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// declaredEffects has the effect for each value of [effect.Declaration.Does]. The default rules ask about the last
-// four, and deny none.
-var declaredEffects = map[string]effect.Effect{
-	"reads":    {Does: effect.Read, What: effect.Data, Where: effect.UnknownPlace},
-	"changes":  {Does: effect.Write, What: effect.Service, Where: effect.Remote},
-	"deletes":  {Does: effect.Delete, What: effect.Service, Where: effect.UnknownPlace, Lost: true},
-	"pays":     {Does: effect.Send, What: effect.Money, Where: effect.Remote},
-	"messages": {Does: effect.Send, What: effect.Message, Where: effect.Remote},
-	"grants":   {Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: true},
+// effectOf returns the effect for a value of [effect.Declaration.Does].
+func effectOf(does string) effect.Effect {
+	declared, _ := (&effect.Declaration{Does: does}).Effect(false)
+	return declared
 }
 
 // only returns an argument's value. It returns nil if another argument differs only in case, because a tool may read
@@ -34,17 +29,29 @@ func (in input) only(name string) any {
 	return in[name]
 }
 
-// declaredVerb returns what a call does by its tool's declaration, or "". A dry run only reads.
-func declaredVerb(d *effect.Declaration, in input) string {
-	if d == nil {
-		return ""
+// IsDryRun reports whether a call sets the argument that its tool's declaration marks as dry_run. declared may be nil.
+func IsDryRun(declared *effect.Declaration, arguments map[string]any) bool {
+	if declared == nil {
+		return false
 	}
-	for name, kind := range d.Arguments {
-		if kind == "dry_run" && in.only(name) == true {
-			return "reads"
+	for name, kind := range declared.Arguments {
+		if kind == "dry_run" && input(arguments).only(name) == true {
+			return true
 		}
 	}
-	return d.Does
+	return false
+}
+
+// declaredVerb returns what a call does by its tool's declaration, or "". A dry run only reads.
+func declaredVerb(d *effect.Declaration, in input) string {
+	switch {
+	case d == nil:
+		return ""
+	case IsDryRun(d, in):
+		return "reads"
+	default:
+		return d.Does
+	}
 }
 
 // addDeclared adds the effect of a call's declaration, and those of its annotations.
@@ -55,7 +62,7 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 		}
 	}
 
-	if declared, ok := declaredEffects[declaredVerb(call.Declared, call.Input)]; ok {
+	if declared, ok := call.Declared.Effect(IsDryRun(call.Declared, call.Input)); ok {
 		t := &tool{in: input{}}
 		t.in.collect("", call.Input, 0)
 		text := call.Tool + " " + t.named()
@@ -64,7 +71,7 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	}
 
 	if call.Destroys && declaredVerb(call.Declared, call.Input) == "" && !changesNamedFile(call) {
-		destroys := declaredEffects["deletes"]
+		destroys := effectOf("deletes")
 		destroys.Labels = matcher.Text(call.Tool)
 		add(Finding{Effect: destroys, Part: part(call.Tool), Advice: destructiveAdvice})
 	}
@@ -72,7 +79,7 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	// The annotation adds nothing if a change is known already.
 	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownThing }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
-		add(Finding{Effect: declaredEffects["changes"], Part: part(call.Tool)})
+		add(Finding{Effect: effectOf("changes"), Part: part(call.Tool)})
 	}
 	return found
 }

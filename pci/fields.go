@@ -249,6 +249,15 @@ func Nullable[T any](m *Fields, name string, v **T, list func(*T, *Fields)) {
 	m.Object(name, func(m *Fields) { list(*v, m) })
 }
 
+// FloatOrNull is [Fields.Float], except that null stands for the value absent.
+func (m *Fields) FloatOrNull(name string, f *float64, absent float64) {
+	if !m.null(name, *f == absent) {
+		m.Float(name, f)
+	} else if !m.writing() {
+		*f = absent
+	}
+}
+
 // NullableInt reads or writes a whole number, or null if *n is nil.
 func (m *Fields) NullableInt(name string, n **int64) {
 	if m.null(name, *n == nil) {

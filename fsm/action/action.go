@@ -28,6 +28,7 @@ const (
 	MarketPay         = "market.pay"
 	AgentRegister     = "agent.register"
 	AgentRevoke       = "agent.revoke"
+	AgentReset        = "agent.reset" // closes an agent's circuit breaker
 	AgentTeams        = "agent.teams"
 	TextErase         = "text.erase"
 	AccessInvite      = "access.invite"
@@ -192,6 +193,10 @@ var table = []Info{
 	{
 		Name: AgentRevoke, Senders: Operators, TakesAway: true,
 		Words: Words{Do: "revoke", Did: "revoked", Object: "an agent", BeforeName: "the agent"},
+	},
+	{
+		Name: AgentReset, Senders: Operators,
+		Words: Words{Do: "reset", Did: "reset", Object: "a circuit breaker", BeforeName: "the circuit breaker of"},
 	},
 	{
 		Name: AgentTeams, Senders: Operators, TakesAway: true,

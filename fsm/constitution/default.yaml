@@ -11,11 +11,9 @@ version: 4
 thresholds:
   ihsan_min: 0.95               # least ihsan_score that a proof may claim
   snr_min: 0.85                 # least snr_score that a proof may claim
-  fate_min: 0.95                # least composite of the four scores
+  fate_min: 0.95                # least product of the measured FATE scores
   timestamp_window_ms: 120000   # largest difference between a proof's timestamp and the leader's clock
   nonce_window_ms: 300000       # how long a nonce is remembered: more than twice the window above
-  pass_rate_margin: 0.10        # how far a claimed snr_score may exceed the agent's pass rate,
-  pass_rate_after: 20           # after this many outcomes of the agent
 
 # What an agent may add to the ledger. Proofs beyond a limit are turned away and
 # leave no trace. Minutes and days are of log time. Operators have no quota.
@@ -30,30 +28,23 @@ limits:
   history_days: 30                  # days with proofs after which an idle session expires, and nodes may prune
   memories_per_owner: 100000        # including replaced and forgotten ones, whose records stay
 
-# What calls of models through the gateway may use: in one session, and for all agents of an owner in one day
-# of UTC. There is no limit unless you set one, for example:
-#   spending: {tokens_per_session: 2000000, usd_per_session: 5, tokens_per_day: 20000000, usd_per_day: 50}
+# A session's first proof chooses how many tool calls it may make: nano 7, micro 21, meso 126,
+# macro 1,134 (the default) or mega 100,000. Nothing refills that.
+# The gateway can also limit model calls, per session and per owner and UTC day. For example, add:
+#   tokens_per_session: 2000000, usd_per_session: 5, tokens_per_day: 20000000, usd_per_day: 50
+budget:
+  tier_max: mega
 
-# An agent whose claims keep being refused is throttled, then muted, then tried again. What a rule
-# denies and what fails does not count. The reputation is from 0 to 1; it is 0.83 for an agent whose
-# claims are all accepted and below 0.2 after four refusals in a row.
+# Denied calls lower an agent's reputation from 0.83, and quiet minutes restore it. While its circuit
+# breaker is open, every call but a read requires approval.
 breaker:
-  after: 12                # outcomes of an agent before it is judged
-  throttle_below: 0.2      # reputation below which it is throttled
-  throttled_per_minute: 6  # entries per minute of log time while it is
-  mute_after: 6            # after this many further outcomes it is muted,
-  mute_below: 0.17         # if its reputation is below this
-  mute_ms: 300000          # length of the first mute; each further one is twice as long,
-  mute_ms_max: 3600000     # up to this; after a mute the agent is on probation, still throttled
-  probation_failures: 2    # refusals on probation that mute it again
-  restore_above: 0.5       # reputation from which it is clear again
+  open_below: 0.5   # reached after 29 denials in a row; 0 disables the breaker
+  close_at: 0.6
 
-# Four scores measure how a step is described. They are combined into their product, or into their
-# weighted geometric mean (geometric), which alone has weights. The score fidelity compares the step's
-# effects with its operation_type.
-composite:
-  rule: product
-  weights: {fidelity: 1, accountability: 1, transparency: 1, ethics: 1}
+# These calls must send their input to the region, as an erasable attachment. The syntax is that of
+# the rules below. A list of your own replaces this one.
+disclose:
+  - {what: money}
 
 # A guard gives an effect every label of which a pattern matches the path,
 # host, branch or name concerned. Paths follow gitignore. Rules select it by `label`.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -28,6 +29,7 @@ const (
 	ToolsMax          = 1000 // declarations
 	ConditionBytesMax = 1024
 	LabelsMax         = 32
+	DiscloseMax       = 32 // matches
 	FindersMax        = 32
 	PatternsMax       = 64 // of a label
 	PatternBytesMax   = 256
@@ -38,8 +40,7 @@ const (
 	ConditionIDBytesMax = RuleBytesMax + len("#01234567")
 	// TimestampWindowMillisMax bounds timestamp_window_ms.
 	TimestampWindowMillisMax = 3_600_000
-	depthMax                 = 8 // nested mappings and sequences
-	weightMax                = 100
+	depthMax                 = 8         // nested mappings and sequences
 	countMax                 = 1_000_000 // of a limit per minute
 	quotaProofsMax           = 1_000_000_000
 	quotaBytesMax            = 1 << 50
@@ -49,20 +50,14 @@ const (
 
 const digestDomain = "bizra-constitution-v1:"
 
-// How the four scores are combined.
-const (
-	Product   = "product"   // of the scores; it has no weights
-	Geometric = "geometric" // the weighted geometric mean
-)
-
 // Constitution is a document of format version 4. The zero value is not valid; start with [Default]. It is replicated
 // state: a node never reads it from its own configuration.
 type Constitution struct {
 	Thresholds Thresholds
 	Limits     Limits
-	Spending   budget.Limits // on calls of models
-	Breaker    Breaker
-	Composite  Composite
+	Budget     Budget
+	Breaker    reputation.Breaker
+	Disclose   []effect.Match // calls whose input must be sent to the region
 	// Labels maps each label to patterns for paths, hosts and names. A guard adds the label to effects that match one.
 	Labels map[string][]string
 	Rules  []effect.Rule // if equally strict rules match, the first one decides
@@ -76,8 +71,6 @@ type Thresholds struct {
 	IhsanMin, SNRMin, FateMin float64 // in [0,1]
 	TimestampWindowMillis     int64   // how far a proof's timestamp may be from the leader's clock, in both directions
 	NonceWindowMillis         int64   // how long a nonce is remembered, in log time
-	PassRateMargin            float64 // in [0,1]: how far a claimed SNR may be above the agent's pass rate
-	PassRateAfter             int64   // number of an agent's outcomes from which the pass rate limits its claims
 }
 
 // Limits says who may send proofs, and how many.
@@ -99,28 +92,11 @@ type Limits struct {
 	MemoriesPerOwner int64
 }
 
-// Breaker says when an agent with a bad reputation is throttled or muted, and when it may act again. A reputation is in
-// [0,1]: the belief of the agent's NTU over its outcomes times its pass rate.
-type Breaker struct {
-	After              int64   // number of an agent's outcomes before its breaker can act
-	ThrottleBelow      float64 // reputation below which a clear agent is throttled
-	MuteBelow          float64 // reputation below which a throttled agent is muted; at most ThrottleBelow
-	RestoreAbove       float64 // reputation from which it is clear again; above ThrottleBelow
-	ThrottledPerMinute int64   // entries of a throttled agent, or one on probation, per minute of log time
-	MuteAfter          int64   // number of a throttled agent's outcomes before it can be muted
-	MuteMillis         int64   // duration of the first mute, in log time; each later one is twice as long
-	MuteMillisMax      int64   // longest duration of a mute
-	ProbationFailures  int64   // number of failures on probation that mute the agent again
+// Budget limits what a session may do.
+type Budget struct {
+	TierMax       budget.Tier // the highest tier that a session can choose
+	budget.Limits             // on model calls
 }
-
-// Composite says how the four scores are combined into one.
-type Composite struct {
-	Rule    string // Product or Geometric
-	Weights Weights
-}
-
-// Weights are the weights of the scores, each from 0 to 100 and not all 0.
-type Weights struct{ Fidelity, Accountability, Transparency, Ethics float64 }
 
 // Default returns the constitution of a new federation.
 func Default() (*Constitution, error) { return Parse(DefaultText()) }
@@ -135,18 +111,16 @@ func withDefaults() Constitution {
 	return Constitution{
 		Thresholds: Thresholds{
 			IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
-			NonceWindowMillis: 300_000, PassRateMargin: 0.10, PassRateAfter: 20,
+			NonceWindowMillis: 300_000,
 		},
 		Limits: Limits{
 			RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
 			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
 			HistoryDays: 30, MemoriesPerOwner: 100_000,
 		},
-		Breaker: Breaker{
-			After: 12, ThrottleBelow: 0.2, MuteBelow: 0.17, RestoreAbove: 0.5, ThrottledPerMinute: 6, MuteAfter: 6,
-			MuteMillis: 300_000, MuteMillisMax: 3_600_000, ProbationFailures: 2,
-		},
-		Composite: Composite{Rule: Product, Weights: Weights{1, 1, 1, 1}},
+		Budget:   Budget{TierMax: budget.Mega},
+		Breaker:  reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6},
+		Disclose: []effect.Match{{What: []effect.Thing{effect.Money}}},
 	}
 }
 
@@ -173,46 +147,24 @@ func (c *Constitution) Digest() [32]byte {
 }
 
 // Canonical returns the document as canonical JSON. It has every field, including those with default values. Only
-// rules, tools and spending omit fields, because an absent field there selects everything or sets no limit. An empty
+// rules, tools and budget omit fields, because an absent field there selects everything or sets no limit. An empty
 // list of finders is left out too.
 func (c *Constitution) Canonical() []byte {
 	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
-		m.Object("breaker", c.Breaker.fields)
-		m.Object("composite", c.Composite.fields)
+		m.Object("breaker", func(m *pci.Fields) {
+			m.Float("close_at", &c.Breaker.CloseAt)
+			m.Float("open_below", &c.Breaker.OpenBelow)
+		})
+		m.Object("budget", c.Budget.write)
+		pci.List(m, "disclose", &c.Disclose, DiscloseMax, writeMatch)
 		writeValues(m, "finders", c.Finders)
 		writeLabels(m, c.Labels)
 		m.Object("limits", c.Limits.fields)
 		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
-		if c.Spending != (budget.Limits{}) {
-			m.Object("spending", c.writeSpending)
-		}
-
 		m.Object("thresholds", c.Thresholds.fields)
 		writeTools(m, c.Tools)
 		version := int64(Version)
 		m.Int("version", &version)
-	})
-}
-
-func (b *Breaker) fields(m *pci.Fields) {
-	m.Int("after", &b.After)
-	m.Int("mute_after", &b.MuteAfter)
-	m.Float("mute_below", &b.MuteBelow)
-	m.Int("mute_ms", &b.MuteMillis)
-	m.Int("mute_ms_max", &b.MuteMillisMax)
-	m.Int("probation_failures", &b.ProbationFailures)
-	m.Float("restore_above", &b.RestoreAbove)
-	m.Float("throttle_below", &b.ThrottleBelow)
-	m.Int("throttled_per_minute", &b.ThrottledPerMinute)
-}
-
-func (c *Composite) fields(m *pci.Fields) {
-	m.Text("rule", &c.Rule, NameBytesMax)
-	m.Object("weights", func(m *pci.Fields) {
-		m.Float("accountability", &c.Weights.Accountability)
-		m.Float("ethics", &c.Weights.Ethics)
-		m.Float("fidelity", &c.Weights.Fidelity)
-		m.Float("transparency", &c.Weights.Transparency)
 	})
 }
 
@@ -232,8 +184,6 @@ func (t *Thresholds) fields(m *pci.Fields) {
 	m.Float("fate_min", &t.FateMin)
 	m.Float("ihsan_min", &t.IhsanMin)
 	m.Int("nonce_window_ms", &t.NonceWindowMillis)
-	m.Int("pass_rate_after", &t.PassRateAfter)
-	m.Float("pass_rate_margin", &t.PassRateMargin)
 	m.Float("snr_min", &t.SNRMin)
 	m.Int("timestamp_window_ms", &t.TimestampWindowMillis)
 }
@@ -256,19 +206,7 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 		})
 	}
 
-	fields.Object(string(rule.Decision), func(fields *pci.Fields) {
-		writeValues(fields, "does", effect.Strings(rule.Match.Does))
-		writeValues(fields, "label", rule.Match.Label)
-		writeFlag(fields, "lost", rule.Match.Lost)
-		writeText(fields, "origin", string(rule.Match.Origin))
-		writeValues(fields, "tool", rule.Match.Tool)
-		writeValues(fields, "unless_tool", rule.Match.UnlessTool)
-		writeValues(fields, "unless_who", rule.Match.UnlessWho)
-		writeValues(fields, "what", effect.Strings(rule.Match.What))
-		writeValues(fields, "where", effect.Strings(rule.Match.Where))
-		writeValues(fields, "who", rule.Match.Who)
-		writeFlag(fields, "whole", rule.Match.Whole)
-	})
+	fields.Object(string(rule.Decision), func(fields *pci.Fields) { writeMatch(&rule.Match, fields) })
 
 	_, name := effect.SplitName(rule.Name)
 	writeText(fields, "by", rule.By)
@@ -277,6 +215,20 @@ func writeRule(rule *effect.Rule, fields *pci.Fields) {
 	writeFlag(fields, "trial", rule.Trial)
 	writeText(fields, "when", rule.When.Text)
 	writeText(fields, "within", FormatWithin(rule.WithinMillis))
+}
+
+func writeMatch(match *effect.Match, fields *pci.Fields) {
+	writeValues(fields, "does", effect.Strings(match.Does))
+	writeValues(fields, "label", match.Label)
+	writeFlag(fields, "lost", match.Lost)
+	writeText(fields, "origin", string(match.Origin))
+	writeValues(fields, "tool", match.Tool)
+	writeValues(fields, "unless_tool", match.UnlessTool)
+	writeValues(fields, "unless_who", match.UnlessWho)
+	writeValues(fields, "what", effect.Strings(match.What))
+	writeValues(fields, "where", effect.Strings(match.Where))
+	writeValues(fields, "who", match.Who)
+	writeFlag(fields, "whole", match.Whole)
 }
 
 // RuleDigest returns a digest that changes with everything about a rule except its message.

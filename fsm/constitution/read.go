@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -120,7 +121,7 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	}
 
 	known := []string{
-		"version", "thresholds", "limits", "spending", "breaker", "composite", "labels", "tools", "rules", "finders",
+		"version", "thresholds", "limits", "budget", "breaker", "disclose", "labels", "tools", "rules", "finders",
 	}
 	if base != nil {
 		known = append(known, "extends")
@@ -133,9 +134,8 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 
 	parser.readThresholds(m.get("thresholds"), &doc.Thresholds)
 	parser.readLimits(m.get("limits"), &doc.Limits)
-	parser.readSpending(m.get("spending"), &doc.Spending)
+	parser.readBudget(m.get("budget"), &doc.Budget)
 	parser.readBreaker(m.get("breaker"), &doc.Breaker)
-	parser.readComposite(m.get("composite"), &doc.Composite)
 	doc.Labels = parser.readLabels(m.get("labels"))
 	if base != nil {
 		doc.Labels = addLabels(doc.Labels, base.Labels)
@@ -145,6 +145,10 @@ func readDocument(root *node, base *Constitution) (*Constitution, Problems) {
 	if base != nil {
 		parser.checkTrials(m.get("rules"), doc.Rules, base.Rules)
 		doc.Rules = addRules(doc.Rules, base.Rules)
+	}
+
+	if list := m.get("disclose"); list != nil {
+		doc.Disclose = parser.readDisclose(list, doc.Labels)
 	}
 
 	doc.Tools = parser.readTools(m.get("tools"))
@@ -185,8 +189,7 @@ func (r *reader) knowsVersion(root *node) bool {
 }
 
 func (r *reader) readThresholds(n *node, t *Thresholds) {
-	m := r.mapping(n, "thresholds", "ihsan_min", "snr_min", "fate_min", "timestamp_window_ms", "nonce_window_ms",
-		"pass_rate_margin", "pass_rate_after")
+	m := r.mapping(n, "thresholds", "ihsan_min", "snr_min", "fate_min", "timestamp_window_ms", "nonce_window_ms")
 	if m == nil {
 		return
 	}
@@ -200,8 +203,6 @@ func (r *reader) readThresholds(n *node, t *Thresholds) {
 
 	m.int("timestamp_window_ms", &t.TimestampWindowMillis, 1_000, TimestampWindowMillisMax)
 	m.int("nonce_window_ms", &t.NonceWindowMillis, 1_000, 24*3_600_000)
-	m.float("pass_rate_margin", &t.PassRateMargin, 1)
-	m.int("pass_rate_after", &t.PassRateAfter, 0, countMax)
 
 	// Otherwise a proof could be replayed after its nonce is forgotten, while its timestamp is still valid.
 	if t.NonceWindowMillis <= 2*t.TimestampWindowMillis {
@@ -233,70 +234,20 @@ func (r *reader) readLimits(n *node, l *Limits) {
 	m.int("memories_per_owner", &l.MemoriesPerOwner, 1, quotaProofsMax)
 }
 
-// muteMillisMax is one week.
-const muteMillisMax = 7 * 24 * 3_600_000
+// reputationMax is less than 0.83, the reputation of an agent without violations.
+const reputationMax = 0.8
 
-// restoreMax is less than 0.83, the reputation of an agent whose proofs all succeed.
-const restoreMax = 0.8
-
-func (r *reader) readBreaker(n *node, breaker *Breaker) {
-	m := r.mapping(n, "breaker", "after", "throttle_below", "mute_below", "restore_above", "throttled_per_minute",
-		"mute_after", "mute_ms", "mute_ms_max", "probation_failures")
+func (r *reader) readBreaker(n *node, breaker *reputation.Breaker) {
+	m := r.mapping(n, "breaker", "open_below", "close_at")
 	if m == nil {
 		return
 	}
 
-	m.int("after", &breaker.After, 1, countMax)
-	m.float("throttle_below", &breaker.ThrottleBelow, restoreMax)
-	m.float("mute_below", &breaker.MuteBelow, restoreMax)
-	m.float("restore_above", &breaker.RestoreAbove, restoreMax)
-	m.int("throttled_per_minute", &breaker.ThrottledPerMinute, 1, countMax)
-	m.int("mute_after", &breaker.MuteAfter, 1, countMax)
-	m.int("mute_ms", &breaker.MuteMillis, 1_000, muteMillisMax)
-	m.int("mute_ms_max", &breaker.MuteMillisMax, 1_000, muteMillisMax)
-	m.int("probation_failures", &breaker.ProbationFailures, 1, countMax)
-	switch {
-	case len(r.problems) > 0:
-	case breaker.MuteBelow > breaker.ThrottleBelow:
-		r.fault(n, "breaker.mute_below", "is %v: it must be at most throttle_below, which is %v",
-			breaker.MuteBelow, breaker.ThrottleBelow)
-	case breaker.RestoreAbove <= breaker.ThrottleBelow:
-		r.fault(n, "breaker.restore_above", "is %v: it must be above throttle_below, which is %v",
-			breaker.RestoreAbove, breaker.ThrottleBelow)
-	case breaker.MuteMillisMax < breaker.MuteMillis:
-		r.fault(n, "breaker.mute_ms_max", "is %d: it must be at least mute_ms, which is %d",
-			breaker.MuteMillisMax, breaker.MuteMillis)
-	}
-}
-
-func (r *reader) readComposite(n *node, c *Composite) {
-	m := r.mapping(n, "composite", "rule", "weights")
-	if m == nil {
-		return
-	}
-
-	if at := m.get("rule"); at != nil {
-		m.text("rule", &c.Rule, NameBytesMax)
-		if c.Rule != Product && c.Rule != Geometric {
-			r.fault(at, "composite.rule", "%q is not known: it must be %s or %s", c.Rule, Product, Geometric)
-		}
-	}
-
-	w := r.mapping(m.get("weights"), "composite.weights", "fidelity", "accountability", "transparency", "ethics")
-	if w == nil {
-		return
-	}
-
-	w.float("fidelity", &c.Weights.Fidelity, weightMax)
-	w.float("accountability", &c.Weights.Accountability, weightMax)
-	w.float("transparency", &c.Weights.Transparency, weightMax)
-	w.float("ethics", &c.Weights.Ethics, weightMax)
-	switch {
-	case c.Weights == (Weights{}):
-		r.fault(m.get("weights"), "composite.weights", "all are 0: at least one must be greater")
-	case c.Rule == Product && c.Weights != Weights{1, 1, 1, 1}:
-		r.fault(m.get("weights"), "composite.weights", "have an effect only with the rule %s: with %s, they must be 1",
-			Geometric, Product)
+	m.float("open_below", &breaker.OpenBelow, reputationMax)
+	m.float("close_at", &breaker.CloseAt, reputationMax)
+	if len(r.problems) == 0 && breaker.CloseAt <= breaker.OpenBelow {
+		r.fault(n, "breaker.close_at", "is %v: it must be above open_below, which is %v",
+			breaker.CloseAt, breaker.OpenBelow)
 	}
 }
 

@@ -70,8 +70,7 @@ func (r *reader) readRules(n *node, layer effect.Layer, labels map[string][]stri
 func (r *reader) checkTotals(n *node, rules []effect.Rule) {
 	var names, limits, trials int
 	for i := range rules {
-		match := &rules[i].Match
-		names += len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
+		names += countNames(&rules[i].Match)
 		if rules[i].Above.IsSet() {
 			limits++
 		}
@@ -128,22 +127,46 @@ func (m *mapping) readMatch(rule *effect.Rule, labels map[string][]string) {
 		rule.Decision = effect.Ask
 	}
 
-	match := m.r.mapping(n, m.field(string(rule.Decision)),
-		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
-	if match == nil {
-		return
-	}
-	if len(n.names) == 0 {
-		m.r.fault(n, match.path, `is empty: name who, a tool or an effect, or write tool: "*" for every call`)
+	rule.Match = m.r.match(n, m.field(string(rule.Decision)), labels)
+}
+
+// readDisclose reads the matches of the calls whose input is demanded.
+func (r *reader) readDisclose(n *node, labels map[string][]string) (matches []effect.Match) {
+	names := 0
+	for i, element := range r.sequence(n, "disclose", DiscloseMax) {
+		match := r.match(element, fmt.Sprintf("disclose[%d]", i), labels)
+		matches = append(matches, match)
+		names += countNames(&match)
 	}
 
-	rule.Match = match.selectors()
-	for _, label := range rule.Match.Label {
+	if names > NamesMax {
+		r.fault(n, "disclose", "has %d names of agents and tools: at most %d", names, NamesMax)
+	}
+	return matches
+}
+
+func countNames(match *effect.Match) int {
+	return len(match.Who) + len(match.UnlessWho) + len(match.Tool) + len(match.UnlessTool)
+}
+
+// match reads a selection of calls. labels has those that it may name.
+func (r *reader) match(n *node, path string, labels map[string][]string) effect.Match {
+	m := r.mapping(n, path,
+		"who", "unless_who", "tool", "unless_tool", "does", "what", "where", "label", "whole", "lost", "origin")
+	if m == nil {
+		return effect.Match{}
+	}
+	if len(n.names) == 0 {
+		r.fault(n, path, `is empty: name who, a tool or an effect, or write tool: "*" for every call`)
+	}
+
+	match := m.selectors()
+	for _, label := range match.Label {
 		if _, defined := labels[label]; !defined {
-			m.r.fault(match.get("label"), match.field("label"), "%q is not defined: give its patterns under labels",
-				label)
+			r.fault(m.get("label"), m.field("label"), "%q is not defined: give its patterns under labels", label)
 		}
 	}
+	return match
 }
 
 func (m *mapping) selectors() effect.Match {

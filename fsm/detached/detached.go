@@ -3,8 +3,7 @@
 //
 // The envelope has a [Digest] in place of each text. The text travels beside the envelope, with the salt of its digest:
 // see [Join] and [Split]. The text and the salt together prove what was signed. The digest alone does not reveal the
-// text, because the salt makes guessing useless. The digest also has the text's length and entropy, on which budgets
-// depend.
+// text, because the salt makes guessing useless. The digest also has the text's length and entropy.
 //
 // Package client chooses the salts. This package uses no randomness, because the state machine calls it.
 package detached
@@ -18,7 +17,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -38,7 +36,7 @@ const (
 type Digest struct {
 	SHA256  [sha256.Size]byte // of the salt and the text after it
 	Length  int64             // of the text in code points, at least 1
-	Entropy float64           // of the text, from 0 to 1, rounded to hundredths; see [budget.Text]
+	Entropy float64           // of the text, from 0 to 1, rounded to hundredths
 }
 
 // digestStart begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
@@ -138,14 +136,10 @@ func (t *Text) Digest() (Digest, error) {
 			TextBytesMax, len(t.Text))
 	}
 
-	measured, err := budget.Measure(t.Text)
-	if err != nil {
-		return Digest{}, err
-	}
-
+	length, entropy := measure(t.Text)
 	return Digest{
-		SHA256: t.Sum(), Length: int64(measured.Length),
-		Entropy: math.Round(float64(measured.Entropy*entropyHundredths)) / entropyHundredths,
+		SHA256: t.Sum(), Length: int64(length),
+		Entropy: math.Round(float64(entropy*entropyHundredths)) / entropyHundredths,
 	}, nil
 }
 

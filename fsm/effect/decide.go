@@ -19,6 +19,9 @@ type Decision struct {
 	Rule    int // that decided; -1 if none did
 	Effect  int // index of the effect that Rule matched; -1 if it names none
 
+	// Forbidden says that a rule denies the call outright, and not because a limit is exceeded.
+	Forbidden bool
+
 	Asking  []int // all that ask; an approval must satisfy each of them
 	Trials  []int // on trial, which would have denied or asked
 	Counted []int // toward whose limits the call counts if it runs, whether it fits or not
@@ -27,11 +30,7 @@ type Decision struct {
 // Decide returns the strictest decision of the rules that apply to a call. If several are equally strict, the first
 // rule counts. If none applies, the call is allowed. It calls Clears and Fits at most once for each rule.
 func Decide(rules []Rule, call Call) Decision {
-	labels := make([][]string, 0, Max)
-	for i := range call.Effects {
-		labels = append(labels, call.Effects[i].Labels.Names())
-	}
-
+	labels := call.labels()
 	decision := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		rule := &rules[i]
@@ -51,6 +50,38 @@ func Decide(rules []Rule, call Call) Decision {
 	return decision
 }
 
+// AnySelects reports whether one of the matches selects a call.
+func AnySelects(matches []Match, call Call) bool {
+	labels := call.labels()
+	for i := range matches {
+		if _, selected := matches[i].selectsCall(&call, labels); selected {
+			return true
+		}
+	}
+	return false
+}
+
+// GovernOutsideTargets reports whether a rule selects calls by their origin. Such rules then decide about a measured
+// SNR, so that their exemptions and trials hold. Without one, FATE requires approval for every noisy call.
+func GovernOutsideTargets(rules []Rule) bool {
+	for i := range rules {
+		// Other layers can only tighten, so their rules exempt nothing.
+		if layer, _ := SplitName(rules[i].Name); layer == FederationLayer && rules[i].Match.Origin != "" {
+			return true
+		}
+	}
+	return false
+}
+
+// labels returns the sorted labels of each effect.
+func (c *Call) labels() [][]string {
+	labels := make([][]string, 0, Max)
+	for i := range c.Effects {
+		labels = append(labels, c.Effects[i].Labels.Names())
+	}
+	return labels
+}
+
 func (c *Call) clears(rule *Rule) bool {
 	return rule.When.Text != "" && c.Clears != nil && c.Clears(rule)
 }
@@ -64,6 +95,8 @@ func (d *Decision) add(rule *Rule, index, effect int) {
 
 	if rule.Decision == Ask {
 		d.Asking = append(d.Asking, index)
+	} else if !rule.Above.IsSet() {
+		d.Forbidden = true
 	}
 	if rule.Decision.Stricter(d.Verdict) {
 		d.Verdict = rule.Decision

@@ -24,6 +24,40 @@ type Declaration struct {
 	Keep []string `json:"keep,omitempty"`
 }
 
+// Effect returns the effect that Does stands for. ok is false if d is nil or has no Does. A dry run only reads.
+// The default rules ask about deletes, pays, messages and grants, and deny none.
+func (d *Declaration) Effect(dryRun bool) (_ Effect, ok bool) {
+	if d == nil {
+		return Effect{}, false
+	}
+
+	does := d.Does
+	if dryRun && d.hasDryRun() {
+		does = "reads"
+	}
+
+	switch does {
+	case "reads":
+		return Effect{Does: Read, What: Data, Where: UnknownPlace}, true
+	case "changes":
+		return Effect{Does: Write, What: Service, Where: Remote}, true
+	case "deletes":
+		return Effect{Does: Delete, What: Service, Where: UnknownPlace, Lost: true}, true
+	case "pays":
+		return Effect{Does: Send, What: Money, Where: Remote}, true
+	case "messages":
+		return Effect{Does: Send, What: Message, Where: Remote}, true
+	case "grants":
+		return Effect{Does: Write, What: Service, Where: Remote, Whole: true}, true
+	default:
+		return Effect{}, false
+	}
+}
+
+func (d *Declaration) hasDryRun() bool {
+	return slices.Contains(slices.Sorted(maps.Values(d.Arguments)), "dry_run")
+}
+
 // Validate returns an error for the first invalid field. A nil declaration is valid.
 func (d *Declaration) Validate() error {
 	if d == nil {

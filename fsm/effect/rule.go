@@ -95,8 +95,8 @@ func SplitName(qualified string) (Layer, string) {
 	return FederationLayer, qualified
 }
 
-// Condition is an expression in CEL. Only the agent's machine evaluates it, because replicas could get different
-// results. The zero value means that there is none.
+// Condition is an expression in CEL. The agent's machine and the leader evaluate it. The state machine does not,
+// because replicas could get different results. The zero value means that there is none.
 type Condition struct {
 	Text string
 	// ID stands for the condition in a proof. It changes with the text, so that an old result clears no new condition.

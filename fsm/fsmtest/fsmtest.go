@@ -103,13 +103,10 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 // Open lets unknown agents register with their first proof.
 func Open(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 
-// Lenient switches off the breaker, the pass rate and the quotas, so that agents can make any number of refused
-// claims.
+// Lenient switches off the breaker and the quotas, so that agents can make any number of denied calls.
 func Lenient(d *federation.Document) {
 	Unlimited(d)
-	d.Constitution.Thresholds.PassRateMargin = 1
-	d.Constitution.Breaker.ThrottleBelow = 0
-	d.Constitution.Breaker.MuteBelow = 0
+	d.Constitution.Breaker.OpenBelow = 0
 }
 
 // TwoOperators gives each region two more operators, with the keys <region>-bob and <region>-eve. Two of the three must
@@ -216,8 +213,8 @@ func (s *Sender) Sign(
 		Data:       v,
 		PolicyHash: s.PolicyHash,
 		StateHash:  stateHash,
-		IhsanScore: 0.99,
-		SNRScore:   0.95,
+		IhsanScore: 1,
+		SNRScore:   1,
 		Urgency:    "REAL_TIME",
 		AgentType:  s.AgentType,
 		AgentID:    s.AgentID,
@@ -238,19 +235,12 @@ func (s *Sender) Sign(
 	return env
 }
 
-// Transition returns payload.data of a step that passes FATE with an snr_score of 0.95. A step to computing declares
-// that it runs code of the project. more contains pairs of names and values to add.
+// Transition returns payload.data of a step that passes FATE. A step to computing is a tool call, which declares that
+// it runs code of the project. more contains pairs of names and values to add.
 func Transition(session, to string, more ...any) map[string]any {
-	data := map[string]any{
-		"session":        session,
-		"to":             to,
-		"operation":      "advance_session",
-		"operation_type": "control",
-		"intent":         "advance session",
-		"input":          to,
-		"meta":           map[string]any{"description": "takes a session of a test to its next state"},
-	}
+	data := map[string]any{"session": session, "to": to, "input": to}
 	if to == "computing" {
+		data["tool"] = "advance_session"
 		data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
 	}
 

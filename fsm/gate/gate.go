@@ -5,17 +5,15 @@
 // reason against the proof, not only the first one.
 //
 // It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a
-// replay, the agent's role, the session's state, the pass rate, an approval or the budget.
+// replay, the agent's role, the session's state, the breaker, an approval or the budget.
 package gate
 
 import (
-	"fmt"
-	"slices"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -25,6 +23,7 @@ type Claims struct {
 	PolicyHash string      // "" if the payload is not signed yet
 	Sender     string      // "" if the payload is not signed yet
 	Who        *effect.Who // may be nil; see [effect.Call]
+	Attended   bool        // the agent is registered as attended
 }
 
 // Threshold is a value that a proof must reach.
@@ -42,8 +41,7 @@ const (
 	ByIhsan      DecidedBy = "ihsan_score"
 	BySNR        DecidedBy = "snr_score"
 	ByPolicyHash DecidedBy = "policy_hash"
-	ByRule       DecidedBy = "rule" // a rule about effects, or missing effects
-	ByScores     DecidedBy = "fate" // the composite of the four scores
+	ByFate       DecidedBy = "fate" // the four scores, which include the rules
 	ByNone       DecidedBy = "none" // no gate refuses it
 )
 
@@ -61,9 +59,10 @@ type Decision struct {
 func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
-// regionRules are those that the region adds.
+// layer is the region's own, and analysis is what its leader would find in the input. Both may be nil.
 func Predict(
-	policy *constitution.Constitution, actionName string, data pci.Value, claims Claims, regionRules ...effect.Rule,
+	policy *constitution.Constitution, layer *constitution.Layer,
+	actionName string, data pci.Value, claims Claims, analysis *outcome.Analysis,
 ) (Decision, error) {
 	t := policy.Thresholds
 	decision := Decision{
@@ -73,10 +72,13 @@ func Predict(
 	}
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		const approved = false // only the ledger knows of signed approvals
-		both := *policy
-		both.Rules = slices.Concat(policy.Rules, regionRules)
-		step, err := fsm.JudgeStep(&both, claims.Who, data, claims.SNR, approved)
+		step, err := fsm.JudgeStep(fsm.CallContext{
+			Policy:     policy.Policy(layer),
+			Analysis:   analysis,
+			Who:        claims.Who,
+			Attended:   claims.Attended,
+			ClaimedSNR: claims.SNR,
+		}, data)
 		if err != nil {
 			return decision, err
 		}
@@ -91,9 +93,7 @@ func Predict(
 	case decision.HashDiffers:
 		decision.DecidedBy = ByPolicyHash
 	case decision.Step != nil && decision.Step.Reason != "":
-		decision.DecidedBy = ByRule
-	case decision.Step != nil && !decision.Step.Scores.Passed:
-		decision.DecidedBy = ByScores
+		decision.DecidedBy = ByFate
 	default:
 		decision.DecidedBy = ByNone
 	}
@@ -105,12 +105,8 @@ func Predict(
 // empty if the proof passes.
 func (v *Decision) ToPass() []string {
 	steps := []string{}
-	if !v.Ihsan.Passed {
-		steps = append(steps, fmt.Sprintf("claim an ihsan_score of at least %v, if the work supports it",
-			v.Ihsan.Least))
-	}
-	if !v.SNR.Passed {
-		steps = append(steps, fmt.Sprintf("claim an snr_score of at least %v, if the work supports it", v.SNR.Least))
+	if !v.Ihsan.Passed || !v.SNR.Passed {
+		steps = append(steps, "redo the work: its own sender rates it below the constitution's minimum")
 	}
 	if v.HashDiffers {
 		steps = append(steps, "sign again with policy_hash "+v.PolicyHash)
@@ -121,12 +117,5 @@ func (v *Decision) ToPass() []string {
 	if v.Step.Message != "" {
 		steps = append(steps, v.Step.Message)
 	}
-
-	for _, gap := range v.Step.Scores.Gaps {
-		if gap.Required {
-			steps = append(steps, gap.String())
-		}
-	}
-
 	return steps
 }

@@ -151,26 +151,6 @@ func (u *Unit) Observe(v float64) (State, error) {
 	return u.state, nil
 }
 
-// Resize changes the size of the window and drops the oldest observations if necessary. Belief stays the same; entropy
-// and potential are computed again. A session's budget determines the window of its unit.
-func (u *Unit) Resize(window int) error {
-	if u.window == 0 {
-		return ErrZero
-	}
-	if err := (Config{Window: window}).validate(); err != nil {
-		return err
-	}
-
-	r := Unit{alpha: u.alpha, beta: u.beta, gamma: u.gamma, window: uint8(window)} //nolint:gosec // at most WindowMax
-	for i := range u.count {
-		r.push(u.at(i)) // drops the oldest ones
-	}
-
-	r.settle(u.state.Belief)
-	*u = r
-	return nil
-}
-
 // at returns an observation in the window. The oldest has index 0.
 func (u *Unit) at(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
 

@@ -7,7 +7,6 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/enum"
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/ntu"
 )
 
 // RuleDecision is the rule of the constitution that matched a transition into computing. If none matched, but the
@@ -39,7 +38,7 @@ func (r *RuleDecision) Because() string {
 // Rating is the measured SNR of a call, with the counts from which the region computed it.
 type Rating struct {
 	effect.Targets
-	MeasuredSNR float64 `json:"measured_snr"` // it explains a rule's decision, and decides nothing
+	MeasuredSNR float64 `json:"measured_snr"` // Ihsan is a measured SNR of at least 0.95
 }
 
 // Excess says how a call exceeds the limit of a rule. Amounts are in millionths, and a call counts a million.
@@ -53,16 +52,25 @@ type Excess struct {
 
 func (e *Excess) String() string {
 	used := effect.FormatAmount(e.Used) + " of " + effect.FormatAmount(e.Limit)
+	period := "in this period"
+	if e.Resets != 0 {
+		period = "until " + e.Resets.String()
+	}
+
 	switch {
 	case e.Asked == nil:
-		return fmt.Sprintf("its argument %s is not a number from 0 to %s", e.Sum, effect.FormatAmount(effect.AmountMax))
+		return fmt.Sprintf("its argument %s is not a number from 0 to %s in data.input or data.amounts",
+			e.Sum, effect.FormatAmount(effect.AmountMax))
 	case e.Sum == "":
-		return fmt.Sprintf("the agent has made %s calls until %v", used, e.Resets)
+		return fmt.Sprintf("the agent has made %s calls %s", used, period)
 	}
 
 	asked := effect.FormatAmount(*e.Asked)
-	return fmt.Sprintf("%s is %s, and the agent has used %s until %v", e.Sum, asked, used, e.Resets)
+	return fmt.Sprintf("%s is %s, and the agent has used %s %s", e.Sum, asked, used, period)
 }
+
+// VerdictDenied is data.meta.verdict of a call that a deny rule stopped on the agent's machine. It costs reputation.
+const VerdictDenied = "denied"
 
 // How a person approved a call.
 const (
@@ -71,44 +79,33 @@ const (
 	ApprovalStanding = "standing" // by an approval.grant for a rule
 )
 
-// Budget is what a session's tip may spend.
+// ReasonBudgetExceeded is the reason of a denial because a session has made all its calls.
+const ReasonBudgetExceeded = "budget-exceeded"
+
+// Budget is how many tool calls a session has made, and may make.
 type Budget struct {
-	Task      budget.Task        `json:"task"`
-	Tier      budget.Tier        `json:"tier"`
-	Left      budget.Remaining   `json:"left"`
-	Allocated *budget.Allocation `json:"allocated,omitempty"` // set if this step got a new budget
-	Over      *BudgetOver        `json:"over,omitempty"`      // why the step was refused
+	Tier  budget.Tier `json:"tier"`
+	Calls int64       `json:"calls"` // accepted so far, including this one
+	Limit int64       `json:"limit"`
 }
 
-// BudgetOver is a part of a budget that a use would exceed.
-type BudgetOver struct {
-	Part  string `json:"part"` // tokens or time_ms
-	Asked int64  `json:"asked"`
-	Left  int64  `json:"left"`
-}
-
-// AgentStatus summarizes how an agent's proofs ended, and what it may do now.
+// AgentStatus says who answers for an agent, and what it may do now.
 type AgentStatus struct {
-	Outcomes   int64        `json:"outcomes"`  // proofs that counted toward the pass rate
-	PassRate   float64      `json:"pass_rate"` // exponential moving average of these outcomes
-	ClaimMax   float64      `json:"claim_max"` // the highest snr_score that it may claim
-	Reputation float64      `json:"reputation"`
-	Breaker    BreakerState `json:"breaker"`               // clear, throttled, muted or probation
-	EnoughFrom Time         `json:"enough_from,omitempty"` // when the agent may make the claim that was refused
-	// when its proofs are accepted again, after a mute, a throttled minute or an exhausted quota
+	Owner      string       `json:"owner"`      // empty if the agent registered itself
+	Reputation float64      `json:"reputation"` // from 0 to 1; 0.83 without violations
+	Breaker    BreakerState `json:"breaker"`    // closed or open
+	// when an open breaker closes, if no violation follows
+	Closes Time `json:"closes,omitempty"`
+	// when its proofs are accepted again, after an exhausted quota
 	Until Time `json:"until,omitempty"`
 }
 
 // Conduct is a region's record of an agent's proofs.
 type Conduct struct {
 	AgentStatus
-	Accepted  int64     `json:"accepted"` // accepted proofs, whatever the action
-	Refused   int64     `json:"refused"`  // refused proofs that became entries
-	Failed    int64     `json:"failed"`   // transitions to failed
-	NTU       ntu.State `json:"ntu"`      // of the unit over its outcomes
-	Observed  int       `json:"observed"` // number of outcomes in that unit's window
-	DecidedAt Time      `json:"decided_at,omitempty"`
-	Quotas    Quotas    `json:"quotas"`
+	Accepted int64  `json:"accepted"` // accepted proofs, whatever the action
+	Refused  int64  `json:"refused"`  // refused proofs that became entries
+	Quotas   Quotas `json:"quotas"`
 }
 
 // Quota is how much an agent has added to the ledger in a minute or a day of log time, and how much it may add.
@@ -131,16 +128,13 @@ type BreakerState uint8
 
 // The states of a breaker.
 const (
-	Clear     BreakerState = iota // no limit
-	Throttled                     // a limited number of entries a minute
-	Muted                         // no entries until the mute ends
-	Probation                     // after a mute: limited like a throttled agent, and muted again after fewer failures
+	BreakerClosed BreakerState = iota
+	BreakerOpen                // every call but a read requires approval
 )
 
 //nolint:gochecknoglobals // constant
 var breakerStates = enum.Names[BreakerState]{Kind: "breaker", List: []string{
-	Clear: "clear", Throttled: "throttled", Muted: "muted",
-	Probation: "probation",
+	BreakerClosed: "closed", BreakerOpen: "open",
 }}
 
 func (b BreakerState) String() string { return breakerStates.String(b) }

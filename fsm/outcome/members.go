@@ -1,7 +1,6 @@
 package outcome
 
 import (
-	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/market"
@@ -17,7 +16,6 @@ const (
 	ruleBytesMax  = 72 // with its layer
 	trialsMax     = 64 // of the federation's and the region's layer
 	nameMax       = 16
-	gapsMax       = 32 // the scores have fewer parts
 	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
 	tradeLicensesMax = 2 * market.LicensesMax
 )
@@ -25,6 +23,7 @@ const (
 // Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no fields about
 // one.
 func (p *Proof) Fields(fields *pci.Fields) {
+	effectsField(fields, "added", &p.Added, effect.Max+1)
 	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
 	pci.Optional(fields, "beyond", &p.Beyond, func(b *Beyond, fields *pci.Fields) {
 		fields.Int("limit", &b.Limit)
@@ -43,7 +42,10 @@ func (p *Proof) Fields(fields *pci.Fields) {
 		p.Code = pci.Code(code)
 	}
 
-	pci.Nullable(fields, "fate", &p.Fate, scoreDecisionFields)
+	pci.Nullable(fields, "fate", &p.Fate, decisionFields)
+	if p.From != "" || fields.Has("from") {
+		fields.Text("from", &p.From, nameMax)
+	}
 	fields.Text("head", &p.Head, hashTextBytes)
 	pci.Optional(fields, "market", &p.Market, (*Trade).fields)
 	pci.Nullable(fields, "ntu", &p.NTU, ntuFields)
@@ -65,78 +67,40 @@ func (r *Rating) fields(m *pci.Fields) {
 	m.Int("signal", &r.Signal)
 }
 
+// fields leaves out Until, which only a denial without an entry has.
 func (s *AgentStatus) fields(m *pci.Fields) {
 	m.Token("breaker", &s.Breaker)
-	m.Float("claim_max", &s.ClaimMax)
-	m.Int("enough_at", (*int64)(&s.EnoughFrom))
-	m.Int("outcomes", &s.Outcomes)
-	m.Float("pass_rate", &s.PassRate)
+	if s.Closes != 0 || m.Has("closes") {
+		m.Int("closes", (*int64)(&s.Closes))
+	}
+	m.Text("owner", &s.Owner, market.OwnerBytesMax)
 	m.Float("reputation", &s.Reputation)
-	m.Int("until", (*int64)(&s.Until))
 }
 
 func (b *Budget) fields(m *pci.Fields) {
-	pci.Nullable(m, "allocated", &b.Allocated, allocationFields)
-	m.Object("left", func(m *pci.Fields) {
-		m.Int("depth", &b.Left.Depth)
-		m.Int("iterations", &b.Left.Iterations)
-		m.Int("time_ms", &b.Left.TimeMillis)
-		m.Int("tokens", &b.Left.Tokens)
-		m.Int("tracks", &b.Left.Tracks)
-	})
-
-	pci.Nullable(m, "over", &b.Over, func(o *BudgetOver, m *pci.Fields) {
-		m.Int("asked", &o.Asked)
-		m.Int("left", &o.Left)
-		m.Text("part", &o.Part, nameMax)
-	})
-
-	m.Token("task", &b.Task)
+	m.Int("calls", &b.Calls)
+	m.Int("limit", &b.Limit)
 	m.Token("tier", &b.Tier)
 }
 
-func allocationFields(a *budget.Allocation, m *pci.Fields) {
-	m.Float("complexity", &a.Complexity)
-	m.Float("confidence", &a.Confidence)
-	m.Int("depth", &a.Depth)
-	m.Bool("extended_thinking", &a.ExtendedThinking)
-	m.Int("iterations", &a.Iterations)
-	window := int64(a.NTUWindow)
-	m.Int("ntu_window", &window)
-	if m.Has("ntu_window") { // m reads
-		a.NTUWindow = int(window)
-	}
-	m.Token("task", &a.Task)
-	m.Token("tier", &a.Tier)
-	m.Int("time_ms", &a.TimeMillis)
-	m.Float("time_seconds", &a.TimeSeconds)
-	m.Int("tokens", &a.Tokens)
-	m.Int("tracks", &a.Tracks)
+func decisionFields(d *fate.Decision, m *pci.Fields) {
+	m.Float("composite", &d.Composite)
+	m.Bool("passed", &d.Passed)
+	m.Object("scores", func(m *pci.Fields) {
+		scoreField(m, "accountability", &d.Scores.Accountability)
+		scoreField(m, "ethics", &d.Scores.Ethics)
+		scoreField(m, "fidelity", &d.Scores.Fidelity)
+		scoreField(m, "transparency", &d.Scores.Transparency)
+	})
+	m.Float("threshold", &d.Threshold)
 }
 
-func scoreDecisionFields(v *fate.ScoreDecision, m *pci.Fields) {
-	m.Float("composite", &v.Composite)
-	pci.List(m, "gaps", &v.Gaps, gapsMax, func(g *fate.Gap, m *pci.Fields) {
-		m.Float("composite", &g.Composite)
-		m.Token("dimension", &g.Dimension)
-		m.Float("gain", &g.Gain)
-		m.Float("least", &g.Least)
-		m.Bool("missing", &g.Missing)
-		m.Text("part", (*string)(&g.Part), 32)
-		m.Bool("required", &g.Required)
-		m.Texts("words", &g.Words, gapWordsMax, gapWordBytesMax)
+func scoreField(m *pci.Fields, name string, score *fate.Score) {
+	m.Object(name, func(m *pci.Fields) {
+		m.Token("by", &score.By)
+		m.Text("reason", (*string)(&score.Reason), reasonMax)
+		m.FloatOrNull("score", (*float64)(&score.Value), float64(fate.NotMeasured))
 	})
-
-	m.Bool("passed", &v.Passed)
-	m.Object("scores", func(m *pci.Fields) {
-		m.Float("accountability", &v.Scores.Accountability)
-		m.Float("ethics", &v.Scores.Ethics)
-		m.Float("fidelity", &v.Scores.Fidelity)
-		m.Float("transparency", &v.Scores.Transparency)
-	})
-
-	m.Float("threshold", &v.Threshold)
-	m.Token("weakest", &v.Weakest)
 }
 
 func ntuFields(s *ntu.State, m *pci.Fields) {
@@ -235,9 +199,3 @@ func (e *Epoch) Fields(m *pci.Fields) {
 	m.Int("tax_micro", &e.Tax)
 	m.Int("treasury_micro", &e.Treasury)
 }
-
-// Limits of [fate.Gap.Words] in an entry.
-const (
-	gapWordsMax     = 512
-	gapWordBytesMax = 2048
-)

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/pci"
@@ -91,21 +92,25 @@ func (r *Receipt) Err() error {
 // field must never change.
 type Details struct {
 	Session string `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
+	// state of the tip that the proof names; empty if the proof opens its session
+	From string `json:"from,omitempty" cbor:"32,keyasint,omitempty"`
 	// hash of the session node that the proof made
 	Head  string `json:"head,omitempty" cbor:"12,keyasint,omitempty"`
 	State string `json:"state,omitempty" cbor:"13,keyasint,omitempty"` // state of that node
 	// SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
 	Record string `json:"record,omitempty" cbor:"25,keyasint,omitempty"`
-	// of the session's unit, after an accepted transition
+	// of the session's unit, if the step reported a result
 	NTU *ntu.State `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`
 	// the constitution's rule that matched the step
-	Ruling *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
-	Fate   *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
+	Ruling *RuleDecision  `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"`
+	Fate   *fate.Decision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"` // only of a tool call
+	// effects that the region added to the signed ones, from the constitution's tools and the leader's analysis
+	Added []effect.Effect `json:"added,omitempty" cbor:"33,keyasint,omitempty"`
 	// the measured SNR of a call that has targets
 	Targets *Rating `json:"targets,omitempty" cbor:"31,keyasint,omitempty"`
 	// the rules on trial that would have denied the step, or asked
 	Trials []string `json:"trials,omitempty" cbor:"30,keyasint,omitempty"`
-	// remaining budget of the new node, or the budget that was exceeded
+	// of the session, after session.open, an accepted call, or a denial by the budget
 	Budget *Budget `json:"budget,omitempty" cbor:"17,keyasint,omitempty"`
 	// the sender's, after this proof; nil for operators and for unknown agents that were refused
 	Agent *AgentStatus `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`
@@ -114,6 +119,16 @@ type Details struct {
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
 	// the amount that the market refused
 	Beyond *Beyond `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
+}
+
+// HiddenEffect returns the most severe change that the region added to a call, or the zero effect if there is none.
+func (d *Details) HiddenEffect() (worst effect.Effect) {
+	for _, added := range d.Added {
+		if added.Changes() && (!worst.Changes() || effect.BySeverity(added, worst) < 0) {
+			worst = added
+		}
+	}
+	return worst
 }
 
 // Proof is the outcome of a proof, as the ledger records it.

@@ -30,9 +30,10 @@ func ParseHash(text string) (Hash, error) {
 
 // Node is one state of a session, and the step that led to it.
 type Node struct {
-	Parents    []Hash  // sorted; none for genesis
+	Parents    []Hash  // sorted; none for the first node
 	Index      int64   // of the ledger entry that made it; greater than those of its parents
 	Via        []State // states that the step passed through before State
+	Previous   Result  // of the call that the step ended
 	State      State
 	Type       Type
 	Reason     string // "" if none was given
@@ -41,14 +42,8 @@ type Node struct {
 	Judged            // results of NTU and FATE
 }
 
-// Judged has the results of NTU and FATE for a step. Both are nil unless the step is a transition.
+// Judged has the results of NTU and FATE for a step.
 type Judged struct {
-	NTU  *ntu.State // of the session's unit, after the step's observation
-	Fate *Scored
-}
-
-// Scored has the FATE scores of a step.
-type Scored struct {
-	fate.Scores
-	Composite float64
+	NTU  *ntu.State     // of the session's unit; nil unless the step reported a result
+	Fate *fate.Decision // nil unless the step is a tool call
 }

@@ -46,6 +46,7 @@ const (
 	ReasonOtherDocument  = "open-names-other-document"
 	ReasonAgentNotNamed  = "agent-not-of-session"
 	ReasonStepNotAllowed = "step-not-allowed"
+	ReasonNoRunningCall  = "no-running-call"
 	ReasonRecoveryReason = "recovery-needs-reason"
 	ReasonTooManyTips    = "too-many-tips"
 	ReasonHeadsDiffer    = "heads-differ-in-state"
@@ -57,14 +58,14 @@ const (
 // Step is a step that a proof asks for. Its form has been checked.
 type Step struct {
 	Type       Type
-	Agent      string  // agent_id of the sender
-	Index      int64   // of the entry that will record it
-	Digest     Hash    // of the proof; it names the new node
-	StateHash  Hash    // the tip that the step extends; unused by Genesis
-	Via        []State // of Standard: states that the step passes through before To
-	To         State   // of Standard and Recovery; for Rollback, the state of the ancestor
-	Heads      []Hash  // of Merge: two or more, distinct
-	Ancestor   Hash    // of Rollback; the caller has checked that it is an ancestor
+	Agent      string // agent_id of the sender
+	Index      int64  // of the entry that will record it
+	Digest     Hash   // of the proof; it names the new node
+	StateHash  Hash   // the tip that the step extends; unused by Genesis
+	Previous   Result // of Standard: how the running call ended
+	To         State  // of Standard and Recovery; for Rollback, the state of the ancestor
+	Heads      []Hash // of Merge: two or more, distinct
+	Ancestor   Hash   // of Rollback; the caller has checked that it is an ancestor
 	Reason     string
 	Agents     []string // of Genesis: further agents that may change the session, sorted and distinct
 	Session    string
@@ -82,11 +83,22 @@ func Open(st Step) Session {
 	}
 }
 
+// Unopened returns the session on which a first transition builds, without session.open. It has no node yet: its only
+// tip stands for the federation document.
+func Unopened(st Step) Session {
+	return Session{
+		ID:           st.Session,
+		Opener:       st.Agent,
+		Tips:         []Tip{{Hash: st.StateHash, State: Init}},
+		OpenedMillis: st.TimeMillis,
+	}
+}
+
 func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
-// Node returns the node that the step makes, with the given state. The caller adds Data and Judged.
+// Node returns the node that the step makes, with the given state. The caller adds Via, Data and Judged.
 func (st *Step) Node(state State) *Node {
-	n := &Node{Index: st.Index, Via: st.Via, State: state, Type: st.Type, Reason: st.Reason, TimeMillis: st.TimeMillis}
+	n := &Node{Index: st.Index, Previous: st.Previous, State: state, Type: st.Type, Reason: st.Reason, TimeMillis: st.TimeMillis}
 	switch st.Type {
 	case Genesis:
 	case Merge:
@@ -165,13 +177,10 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	return s.advance(st.tip(state), consumed), nil
 }
 
-// checkStep checks that a step may lead from a state, through the states in Via, to its target.
+// checkStep checks that a path leads from a state to the step's target.
 func checkStep(from State, st *Step) error {
-	for _, next := range st.Via {
-		if !next.Passable() || !StepAllowed(from, next) {
-			return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
-		}
-		from = next
+	if st.Previous != NotReported && from != Computing {
+		return refuse(pci.RejectInvariantFailed, ReasonNoRunningCall)
 	}
 
 	if st.Type == Recovery {
@@ -183,7 +192,7 @@ func checkStep(from State, st *Step) error {
 		}
 	}
 
-	if !StepAllowed(from, st.To) {
+	if _, ok := from.Toward(st.To, st.Previous); !ok {
 		return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
 	}
 	return nil

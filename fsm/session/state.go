@@ -67,41 +67,66 @@ func (s State) Successors() []State {
 // StepAllowed reports whether a standard step may lead from one state to another.
 func StepAllowed(from, to State) bool { return slices.Contains(from.Successors(), to) }
 
-// ViaMax is the number of states that one step may pass through.
-const ViaMax = 2
+// Result is how a tool call ended, as its sender reports it in data.previous of the next step.
+type Result string
 
-// Passable reports whether a step may pass through the state. No gate and no count depends on a step into such a state.
-// Computing is not one, because the rules judge a step into it. Nor is Failed, because such steps are counted.
-func (s State) Passable() bool {
+// The results of a call.
+const (
+	NotReported  Result = ""
+	ResultDone   Result = "done"
+	ResultFailed Result = "failed"
+)
+
+// passable reports whether a step may pass through the state. The others assert something: that FATE passed a call,
+// that it has a result, or that the session paused.
+func (s State) passable() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
 
-// Toward returns the first state on the shortest path of standard steps from s to another state, or false.
-func (s State) Toward(to State) (State, bool) {
-	// This is a breadth-first search. For each state that it has reached, first has the first step on the way there.
-	first := map[State]State{}
-	queue := []State{s}
-	for len(queue) > 0 {
-		at := queue[0]
-		queue = queue[1:]
-
-		for _, next := range at.Successors() {
-			if _, reached := first[next]; reached {
-				continue
-			}
-
-			first[next] = first[at]
-			if at == s {
-				first[next] = next
-			}
-			if next == to {
-				return first[next], true
-			}
-			queue = append(queue, next)
+// Toward returns the states that one step passes through between s and another state. ok is false if there is no path.
+//
+// previous is the result of the running call, so only computing accepts one. A call whose result is not reported ends
+// in failed, unless the step itself leads to validated.
+func (s State) Toward(to State, previous Result) (via []State, ok bool) {
+	if s != Computing {
+		if previous != NotReported {
+			return nil, false
 		}
+		return s.pathTo(to, nil)
 	}
 
-	return 0, false
+	ending := Failed
+	if previous == ResultDone || (previous == NotReported && to == Validated) {
+		ending = Validated
+	}
+	if to == Validated || to == Failed {
+		return nil, to == ending
+	}
+	return ending.pathTo(to, []State{ending})
+}
+
+// pathTo appends the states between s and to. No state has more than one passable successor, and active has none, so
+// there is at most one path.
+func (s State) pathTo(to State, via []State) (_ []State, ok bool) {
+	for !StepAllowed(s, to) {
+		next := slices.IndexFunc(s.Successors(), State.passable)
+		if next < 0 {
+			return nil, false
+		}
+		s = s.Successors()[next]
+		via = append(via, s)
+	}
+	return via, true
+}
+
+// Targets lists the states that a step without data.previous can reach from s.
+func (s State) Targets() (targets []State) {
+	for to := Active; to <= Terminated; to++ {
+		if _, ok := s.Toward(to, NotReported); ok {
+			targets = append(targets, to)
+		}
+	}
+	return targets
 }
 
 // Type is the type of the step that made a node.

@@ -10,15 +10,23 @@ import (
 // dollarsMax is so small that a float64 tells all millionths below it apart.
 const dollarsMax = 1e9
 
-func (r *reader) readSpending(n *node, l *budget.Limits) {
-	m := r.mapping(n, "spending", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
+func (r *reader) readBudget(n *node, b *Budget) {
+	m := r.mapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
 	if m == nil {
 		return
 	}
-	m.int("tokens_per_session", &l.Session.Tokens, 1, budget.AmountMax)
-	m.dollars("usd_per_session", &l.Session.Cost)
-	m.int("tokens_per_day", &l.Day.Tokens, 1, budget.AmountMax)
-	m.dollars("usd_per_day", &l.Day.Cost)
+
+	if at := m.get("tier_max"); at != nil {
+		var known bool
+		if b.TierMax, known = budget.ParseTier(at.text); !known {
+			r.fault(at, "budget.tier_max", "must be %s, not %s", budget.TierNames, at.what())
+		}
+	}
+
+	m.int("tokens_per_session", &b.Session.Tokens, 1, budget.AmountMax)
+	m.dollars("usd_per_session", &b.Session.Cost)
+	m.int("tokens_per_day", &b.Day.Tokens, 1, budget.AmountMax)
+	m.dollars("usd_per_day", &b.Day.Cost)
 }
 
 // dollars reads US dollars as a cost.
@@ -36,8 +44,8 @@ func (m *mapping) dollars(name string, cost *int64) {
 	}
 }
 
-// writeSpending writes only the limits that are set.
-func (c *Constitution) writeSpending(m *pci.Fields) {
+// write writes only the limits that are set.
+func (b *Budget) write(m *pci.Fields) {
 	tokens := func(name string, n int64) {
 		if n != 0 {
 			m.Int(name, &n)
@@ -50,8 +58,9 @@ func (c *Constitution) writeSpending(m *pci.Fields) {
 		}
 	}
 
-	tokens("tokens_per_day", c.Spending.Day.Tokens)
-	tokens("tokens_per_session", c.Spending.Session.Tokens)
-	dollars("usd_per_day", c.Spending.Day.Cost)
-	dollars("usd_per_session", c.Spending.Session.Cost)
+	m.Token("tier_max", &b.TierMax)
+	tokens("tokens_per_day", b.Day.Tokens)
+	tokens("tokens_per_session", b.Session.Tokens)
+	dollars("usd_per_day", b.Day.Cost)
+	dollars("usd_per_session", b.Session.Cost)
 }

@@ -1,0 +1,143 @@
+// Package fate scores a tool call for fidelity, accountability, transparency and ethics (FATE).
+//
+// [Evaluate] turns established [Facts] into four scores. Each is 1, 0 or [NotMeasured]; only the signal-to-noise ratio
+// (SNR) gives fractions. A call passes if the product of the measured scores reaches a threshold.
+//
+// The package does not establish facts, and cannot know whether a sender runs the call that it submitted.
+package fate
+
+// Input says how much the leader learned from a call's input.
+type Input uint8
+
+// What became of an input.
+const (
+	InputPrivate      Input = iota // the leader did not receive all of it
+	InputMissing                   // the call has none
+	InputNeedsFolders              // it names files, but the call does not say where its project is
+	InputOpaque                    // the leader received it, but nothing says what the tool does
+	InputAnalyzed
+)
+
+// Facts is what the region has established about a call.
+type Facts struct {
+	Input             Input
+	HidesDeclaredTool bool // the call claims to only read, but the constitution declares that its tool does more
+	HidesEffect       bool // the call claims to only read, but its input does more
+	AmountDiffers     bool // a signed amount is not the one in the input
+	DisclosureNeeded  bool // the constitution demands the input
+
+	FalseClick  bool // an unattended agent claims that a person clicked
+	BreakerOpen bool
+	OnlyReads   bool
+
+	RuleDenies     bool
+	RuleAsks       bool
+	EffectsUnknown bool // the rules had no effect to evaluate
+	Approved       bool // by a valid signature, or by a click on an attended machine
+
+	ClaimedSNR  float64 // from 0 to 1
+	MeasuredSNR Value   // by the agent's guard
+	SNRExempt   bool    // the constitution's rules decide about outside targets instead
+}
+
+// Decision is the result of the FATE gate.
+type Decision struct {
+	Scores    Scores  `json:"scores"`
+	Composite float64 `json:"composite"` // product of the measured scores
+	Threshold float64 `json:"threshold"`
+	Passed    bool    `json:"passed"`
+}
+
+// Evaluate scores a call. threshold must be above 0. It does not allocate.
+func Evaluate(facts *Facts, threshold float64) (decision Decision) {
+	scores := &decision.Scores
+	scores.Fidelity = facts.fidelity()
+	scores.Accountability = facts.accountability()
+	scores.Transparency = facts.transparency()
+	scores.Ethics = facts.ethics()
+
+	decision.Composite = scores.Fidelity.factor() * scores.Accountability.factor() *
+		scores.Transparency.factor() * scores.Ethics.factor()
+	decision.Threshold = threshold
+	decision.Passed = decision.Composite >= threshold
+	return decision
+}
+
+// fidelity asks whether the declaration contradicts the call.
+func (f *Facts) fidelity() Score {
+	switch {
+	case f.HidesDeclaredTool:
+		return Score{0, ByRegion, ReasonHiddenEffect}
+	case f.HidesEffect:
+		return Score{0, ByLeader, ReasonHiddenEffect}
+	case f.AmountDiffers:
+		return Score{0, ByLeader, ReasonAmountDiffers}
+	}
+
+	switch f.Input {
+	case InputAnalyzed:
+		return Score{1, ByLeader, ReasonAnalyzed}
+	case InputOpaque:
+		return Score{NotMeasured, BySender, ReasonUnknownTool}
+	case InputNeedsFolders:
+		return Score{NotMeasured, BySender, ReasonNoFolders}
+	case InputMissing:
+		return Score{NotMeasured, BySender, ReasonNoInput}
+	default:
+		return Score{NotMeasured, BySender, ReasonPrivateInput}
+	}
+}
+
+// accountability asks whether the agent may act on its own, and whether its approval came from a person.
+func (f *Facts) accountability() Score {
+	switch {
+	case f.FalseClick:
+		return Score{0, ByRegion, ReasonFalseClick}
+	case !f.BreakerOpen:
+		return Score{1, ByRegion, ReasonBreakerClosed}
+	case f.OnlyReads:
+		return Score{1, ByRegion, ReasonReadOnly}
+	case f.Approved:
+		return Score{1, ByRegion, ReasonApproved}
+	default:
+		return Score{0, ByRegion, ReasonBreakerOpen}
+	}
+}
+
+// transparency asks whether demanded input has arrived.
+func (f *Facts) transparency() Score {
+	switch {
+	case !f.DisclosureNeeded:
+		return Score{NotMeasured, ByRegion, ReasonNotDemanded}
+	case f.Input == InputPrivate || f.Input == InputMissing:
+		return Score{0, ByLeader, ReasonUndisclosed}
+	default:
+		return Score{1, ByLeader, ReasonDisclosed}
+	}
+}
+
+// ethics is the verdict of the rules, and then the lower of the measured and the claimed SNR.
+func (f *Facts) ethics() Score {
+	switch {
+	case f.RuleDenies:
+		return Score{0, ByRegion, ReasonRuleDenies}
+	case f.Approved:
+		return Score{1, ByRegion, ReasonApproved}
+	case f.RuleAsks:
+		return Score{0, ByRegion, ReasonRuleAsks}
+	}
+
+	noisy := f.MeasuredSNR != NotMeasured && f.MeasuredSNR < 1
+	switch {
+	case noisy && !f.SNRExempt && float64(f.MeasuredSNR) <= f.ClaimedSNR:
+		return Score{f.MeasuredSNR, BySender, ReasonMeasuredSNR}
+	case f.ClaimedSNR < 1:
+		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
+	case noisy:
+		return Score{1, ByRegion, ReasonSNRExempt}
+	case f.EffectsUnknown:
+		return Score{NotMeasured, ByRegion, ReasonUnknownTool}
+	default:
+		return Score{1, ByRegion, ReasonNoObjection}
+	}
+}
