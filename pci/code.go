@@ -69,11 +69,11 @@ var described = []struct {
 	},
 	{
 		RejectSNRBelowMin, "REJECT_SNR_BELOW_MIN",
-		"The claimed snr_score is below the constitution's minimum, or above what this agent's record supports; the detail says which.",
+		"The claimed snr_score is below the constitution's minimum; improve the work before submitting it.",
 	},
 	{
 		RejectBudgetExceeded, "REJECT_BUDGET_EXCEEDED",
-		"The step would use more than is left of the session's budget; use less or begin a new computation.",
+		"The session's budget does not allow this step; continue in a new session.",
 	},
 	{
 		RejectPolicyMismatch, "REJECT_POLICY_MISMATCH",
