@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -152,7 +153,17 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 			found = rules[i]
 		}
 	}
-	return found
+
+	switch {
+	case found.Name != "":
+		return found
+	case req.Rule == fate.BreakerRuleName:
+		return fate.BreakerRule()
+	case req.Rule == fate.SNRRuleName:
+		return fate.SNRRule()
+	default:
+		return effect.Rule{}
+	}
 }
 
 // Decided notes in this machine's log that its user has approved or rejected a request in the region. approver is the

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
@@ -70,7 +71,7 @@ type Request struct {
 
 // Command returns the call in one line, without secrets.
 func (req *Request) Command() string {
-	return calltext.Command(req.Tool, req.Folder, calltext.Arguments(req.Input))
+	return calltext.Command(req.Tool, req.Folder, analysis.Arguments(req.Input))
 }
 
 // Arguments returns the whole input as named values, even if it is not an object.
@@ -151,7 +152,7 @@ func (req *Request) Step(data outbox.StepData) store.Step {
 
 	step := data.Step()
 	if req.Disclosed {
-		step.Texts = []detached.Text{req.shown}
+		step.Texts = append(step.Texts, req.shown)
 	}
 	return step
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/storage/activity"
@@ -165,8 +164,7 @@ func apply(call *client.Call, line *store.LogLine) {
 	}
 
 	for _, proof := range line.Proofs {
-		hasResult := proof.To != outbox.StateComputing && proof.To != outbox.StateTerminated
-		if call.Answered != nil && proof.Index != nil && hasResult {
+		if call.Answered != nil && proof.Index != nil {
 			call.AnswerDigest = proof.Digest
 		}
 	}

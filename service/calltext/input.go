@@ -23,17 +23,6 @@ const (
 	logTextMax  = 4 << 10  // largest string in an input that is longer
 )
 
-// Arguments returns the arguments of a tool call. Without any, it returns nil. An input that is not an object, such
-// as a bare command or patch, becomes the argument "input". Otherwise the guard would see nothing, and allow the call.
-func Arguments(input pci.Value) (arguments map[string]any) {
-	text := input.AppendCanonical(nil)
-	if kind := input.Kind(); kind != pci.ObjectKind && kind != pci.NullKind {
-		text = fmt.Appendf(nil, `{"input":%s}`, text)
-	}
-	_ = json.Unmarshal(text, &arguments) // it is an object or null
-	return arguments
-}
-
 // Fields returns the fields of an object by their names.
 func Fields(object pci.Value) map[string]any {
 	fields := map[string]any{}

@@ -76,7 +76,7 @@ func TestARequestReservesWhatItCanCost(t *testing.T) {
 	h := newHarness(t, pricedBackend, newStandIn(t, answers(http.StatusOK, `{"choices":[]}`)).url)
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
-	policy.Spending.Session.Cost = 100_000
+	policy.Budget.Session.Cost = 100_000
 	noError(t, homefile.WriteJSON(h.governor.Path(settings.FilePolicy), policy, false))
 
 	ask := func(status int, session, members, part string) {

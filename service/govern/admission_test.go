@@ -221,35 +221,6 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 	}
 }
 
-func TestAConstitutionThatNoRecordPassesDeniesCalls(t *testing.T) {
-	check.E2E(t)
-
-	for name, change := range map[string]func(*federation.Document){
-		"FATE_VIOLATION": func(d *federation.Document) { d.Constitution.Thresholds.FateMin = 1 },
-		"SNR_BELOW_MIN":  func(d *federation.Document) { d.Constitution.Thresholds.SNRMin = 0.951 },
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := region(t, change)
-			h := quietHome(t, n.URL)
-			askModel(t, h, "s1")
-			retryAfterPause(t, h)
-			wantDenial(t, h, "under that constitution", name)
-
-			adopt(t, n, func(d *federation.Document) {
-				d.Constitution.Thresholds.FateMin = 0.95
-				d.Constitution.Thresholds.SNRMin = 0.85
-			})
-			retryAfterPause(t, h)
-			if tokens, denied := tokensIn(ledger(t, n)), tryCall(t, h); tokens != answerTokens || denied != "" {
-				t.Errorf("under a milder one, the ledger has %d tokens, and a call gets %q", tokens, denied)
-			}
-			if got := listed(t, h); strings.Count(got, client.CallDenied) != 2 || len(strings.Fields(got)) != 3 {
-				t.Errorf("the region lists %q, want two stopped calls and the one that ran", got)
-			}
-		})
-	}
-}
-
 func TestAnotherAgentCannotTakeASession(t *testing.T) {
 	check.E2E(t)
 
@@ -321,7 +292,7 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 		_, seen := ledgerFrom(t, n, 1<<40)
 		askModel(t, h, credential, fmt.Appendf(nil, `{"provider":%q}`, credential)...)
 		flush(t, h)
-		if proofs, _ := ledgerFrom(t, n, seen); tokensIn(proofs) != answerTokens || story(proofs) != "open computing validated" {
+		if proofs, _ := ledgerFrom(t, n, seen); tokensIn(proofs) != answerTokens || story(proofs) != "computing=done" {
 			t.Errorf("with %.4s… in a request and its receipt, the ledger has %q with %d tokens",
 				credential, story(proofs), tokensIn(proofs))
 		}
@@ -343,10 +314,10 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 		flush(t, h)
 
 		proofs := ledger(t, n)
-		if story(proofs) != "open suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[1].data["effects"]), "send") {
+		if story(proofs) != "suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[0].data["effects"]), "send") {
 			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
 		}
-		data, err := ParseInput(homefile.Marshal(proofs[1].data))
+		data, err := ParseInput(homefile.Marshal(proofs[0].data))
 		succeed(t, err)
 		if differs := cmp.Or(h.Compare(logged(t, h)[0], LoggedIn(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
@@ -415,9 +386,9 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 		want  string
 	}{
 		{0, ""},
-		{2 * overdueAfter, "open suspended"},
-		{4 * overdueAfter, "open suspended"},
-		{2 * overdueKept, "open suspended"},
+		{2 * overdueAfter, "suspended"},
+		{4 * overdueAfter, "suspended"},
+		{2 * overdueKept, "suspended"},
 	} {
 		h.recordOverdue(t.Context(), time.Now().Add(step.after))
 		flush(t, h)

@@ -60,7 +60,7 @@ func (g *Governor) after(ctx context.Context, call *Call, result Result) error {
 		key:    g.keysOf(call).result,
 		input:  g.inputDigest(call),
 		seen:   observe(call, result),
-		output: g.record(call.Tool, result.Output, false),
+		output: g.record(result.Output, false),
 	}
 	storeResult := func(tx *store.Tx) error { return g.storeResult(tx, report, result.Output) }
 
@@ -77,7 +77,7 @@ func (g *Governor) after(ctx context.Context, call *Call, result Result) error {
 		result.Warn(report.warning)
 	}
 	if !report.finished.Private {
-		g.learn(ctx, call, result.Output, report.seen, report.finished.Data.OperationType)
+		g.learn(ctx, call, result.Output, report.seen, report.finished.Data.Effects)
 	}
 	return nil
 }
@@ -121,9 +121,8 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 		line.Ran = report.ran.line.Input
 	}
 
-	report.output.Tool = pending.Tool
 	if pending.Private {
-		report.output = g.record(pending.Tool, output, true)
+		report.output = g.record(output, true)
 	}
 
 	turn := tx.Turn(call.Session)
@@ -140,7 +139,7 @@ func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte
 	if call.ID != "" {
 		tx.PutAnswer(report.key, store.Answer{Record: pending.Record})
 	}
-	return g.finish(tx, turn, pending, line, pending.results(call.Event, line, report.output)...)
+	return g.finish(tx, turn, pending, line, pending.withResult(line, report.output))
 }
 
 // callOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
@@ -168,12 +167,13 @@ func (p *pendingCall) correct(ran *pendingCall) {
 	p.Changed = true
 	p.Private = p.Private || ran.Private
 	p.Data.Input = ran.Data.Input
+	p.Data.Folders = ran.Data.Folders
+	p.Data.Texts = ran.Data.Texts
+	p.Data.Meta.Record = ran.Data.Meta.Record
 	p.Data.Effects = ran.Data.Effects
 	p.Data.Targets = ran.Data.Targets
 	p.Data.Cleared = ran.Data.Cleared
 	p.Data.Amounts = ran.Data.Amounts
-	p.Data.OperationType = ran.Data.OperationType
-	p.Data.Task = ran.Data.Task
 
 	p.Against = ran.Against
 	if p.Against != "" {

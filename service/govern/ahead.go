@@ -46,9 +46,15 @@ func (g *Governor) submitAhead(ctx context.Context, att *attempt, approvalID, ki
 		return proof
 	}
 
+	if proof.Name != pci.Success.String() {
+		att.refused = true
+		return proof
+	}
+
 	// That the region accepted the step says only that its own rules allow the call.
-	if proof.Name != pci.Success.String() || proof.Ruling.Approval != kind {
-		att.refusedSessions = append(att.refusedSessions, refusedSession{agent: pending.Agent, id: proof.Session})
+	if proof.Ruling.Approval != kind {
+		att.refused = true
+		att.unusedSessions = append(att.unusedSessions, unusedSession{agent: pending.Agent, id: proof.Session})
 		return proof
 	}
 
@@ -58,6 +64,7 @@ func (g *Governor) submitAhead(ctx context.Context, att *attempt, approvalID, ki
 		pending.Request.Text = nil
 	}
 	pending.Session = proof.Session
+	pending.Data.Texts = nil // the region has them, and may erase them
 	pending.Data.Approval = approvalID
 
 	att.line.Proofs = []store.Proof{proof}
@@ -69,8 +76,8 @@ func (g *Governor) submitAhead(ctx context.Context, att *attempt, approvalID, ki
 	return proof
 }
 
-// refusedSession is a session in the ledger whose only step the region has refused. It must still be closed.
-type refusedSession struct{ agent, id string }
+// unusedSession is a session in the ledger whose call does not run. It must still be closed.
+type unusedSession struct{ agent, id string }
 
 // purposeOf returns the part of a session's name that says which call was submitted ahead, and under which rules.
 // A second integration computes it anew, so a forged pending call names no session that the region has.
@@ -161,8 +168,10 @@ func (g *Governor) deniedByRegion(att *attempt, proof *store.Proof) Decision {
 		rule = proof.Ruling.Rule
 	}
 
+	line := att.line
+	line.Overruled = &store.Ruling{Decision: line.Decision, Rule: line.Rule, Message: line.Message, Part: line.Part}
 	g.overrule(att, effect.Deny, rule, excessIn(proof))
-	att.line.Proofs = []store.Proof{*proof}
+	line.Proofs = []store.Proof{*proof}
 	return Decision{Verdict: effect.Deny, Reason: att.ruled.reason()}
 }
 
@@ -174,7 +183,7 @@ func excessIn(proof *store.Proof) string {
 	return "The region says: " + sentence(proof.Message)
 }
 
-// overrule replaces the decision of an attempt by one that only the region could make.
+// overrule replaces the decision of an attempt by one that the rules alone could not make.
 func (g *Governor) overrule(att *attempt, verdict effect.Verdict, rule, remark string) {
 	ruled := att.ruled
 	ruled.Verdict = verdict

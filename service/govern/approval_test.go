@@ -91,7 +91,7 @@ func TestApproval(t *testing.T) {
 		}
 	}
 
-	if got := story(approved); got != "open computing validated terminated" || approved[1].data["approval"] != w.Call {
+	if got := story(approved); got != "computing terminated=done" || approved[1].data["previous"] != "done" || approved[0].data["approval"] != w.Call {
 		t.Errorf("the approved call is recorded as %s", got)
 	}
 
@@ -194,14 +194,15 @@ func TestIntroduce(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	_, before := ledgerFrom(t, n, 1<<40)
 	for range 2 {
 		if err := h.Outbox().Introduce(t.Context(), w.AgentID); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if got := story(ledger(t, n)); got != "open terminated" {
-		t.Errorf("the ledger has %s, want one session", got)
+	if _, after := ledgerFrom(t, n, 1<<40); after != before+1 {
+		t.Errorf("the ledger has %d new entries, want one", after-before)
 	}
 }
 

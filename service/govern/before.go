@@ -21,9 +21,12 @@ type attempt struct {
 	pending *pendingCall   // has the call's first step, also if the call is denied
 	began   time.Time
 
-	inquiry         // only if a rule asks or has a limit
-	refusedSessions []refusedSession
-	shares          string // record of the first integration's call, whose approval or count covers this attempt
+	inquiry             // only if a rule asks or has a limit
+	canClick       bool // the integration can ask a person, and the agent is attended
+	refused        bool // the ledger has a step of the attempt that did not let it run
+	unusedSessions []unusedSession
+	overBudget     bool
+	shares         string // record of the first integration's call, whose approval or count covers this attempt
 }
 
 // Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call
@@ -137,17 +140,22 @@ func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, erro
 
 	for {
 		decision, err := g.decideAndStore(ctx, att)
-		if !errors.Is(err, errSharedAlready) {
+		if !errors.Is(err, errOvertaken) {
 			return decision, err
 		}
 		att.shares = ""
 	}
 }
 
-// errSharedAlready ends the transaction of an attempt if an equal one has just joined the first integration's call.
-var errSharedAlready = errors.New("another run has taken the approval")
+// errOvertaken ends the transaction of an attempt that must be decided again. An equal one has just joined the first
+// integration's call, or a parallel one has used the rest of the budget.
+var errOvertaken = errors.New("another call has taken the approval or the budget")
 
 func (g *Governor) decideAndStore(ctx context.Context, att *attempt) (Decision, error) {
+	if err := g.checkBudget(att); err != nil {
+		return Decision{}, err
+	}
+
 	decision, err := g.enforce(ctx, att)
 	if err != nil {
 		return decision, err
@@ -166,12 +174,12 @@ func (g *Governor) decideAndStore(ctx context.Context, att *attempt) (Decision, 
 func (g *Governor) storeAnswer(tx *store.Tx, att *attempt, keys callKeys, decision Decision) error {
 	first := g.findFirstIntegration(tx, att)
 	if att.shares != "" && (first == nil || first.Record != att.shares) {
-		return errSharedAlready
+		return errOvertaken
 	}
 	if first != nil {
 		if decision.Verdict == effect.Allow && !att.pending.inLedger() {
 			join(tx, first, att, keys)
-			return nil
+			return g.countCall(tx, att)
 		}
 		if err := g.takeOver(tx, first, att.call); err != nil {
 			return err
@@ -199,13 +207,16 @@ func (g *Governor) storeAttempt(tx *store.Tx, att *attempt, verdict effect.Verdi
 	}
 
 	att.log(tx)
-	if err := g.closeRefused(tx, att); err != nil {
+	if err := g.closeUnused(tx, att); err != nil {
 		return err
 	}
 	if verdict == effect.Deny {
 		return g.addDenial(tx, att)
 	}
 
+	if err := g.countCall(tx, att); err != nil {
+		return err
+	}
 	att.pending.save(tx)
 	att.keepAsEarlier(tx, att.line.ID)
 	return outbox.CheckRoom(tx)
@@ -230,6 +241,12 @@ func (g *Governor) addDenial(tx *store.Tx, att *attempt) error {
 	turn.Denials = append(turn.Denials, store.Denial{Tool: att.call.Tool, Rule: att.ruled.Rule, Reason: reason})
 	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
 
+	// The region has denied the call's step, and that entry is its record.
+	if att.line.Overruled != nil {
+		tx.PutTurn(turn)
+		tx.Sync()
+		return nil
+	}
 	return g.Outbox().Add(tx, turn, att.denialItem(tx))
 }
 
@@ -239,29 +256,17 @@ func (att *attempt) denialItem(tx *store.Tx) *store.Item {
 		return att.requestItem(tx)
 	}
 
-	// The region has denied the call's step. The end of that session names the line as it is now.
-	if len(att.line.Proofs) > 0 {
-		item := att.pending.item(store.ItemDenied, att.pending.outcome(outbox.ClosingData(nil)))
-		item.Session = att.line.Proofs[0].Session
-		return item
-	}
-
 	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
-	data := att.pending.denied()
+	data := att.denied()
 	if att.ruled.Shared != effect.Deny {
 		data.To = outbox.StateSuspended
-		data.Task = ""
 		data.Reason = "the agent's machine denied a call"
 	}
 	return att.pending.item(store.ItemDenied, data.Step())
 }
 
-// closeRefused ends the sessions in which the region has refused an attempt, except the one that has its record.
-func (g *Governor) closeRefused(tx *store.Tx, att *attempt) error {
-	for _, session := range att.refusedSessions {
-		if len(att.line.Proofs) > 0 && att.line.Proofs[0].Session == session.id {
-			continue
-		}
+func (g *Governor) closeUnused(tx *store.Tx, att *attempt) error {
+	for _, session := range att.unusedSessions {
 		if err := g.Outbox().CloseSession(tx, tx.Turn(att.call.Session), session.agent, session.id); err != nil {
 			return err
 		}

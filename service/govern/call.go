@@ -38,6 +38,7 @@ type Call struct {
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	Granted []string  // folders that the user gave to the tool; a write there counts as one in the project
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
+	PerTurn bool      // the integration reports the turns of a person, each of which has one budget
 
 	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
 	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.

@@ -48,7 +48,7 @@ func queueCalls(t *testing.T, h *Governor, session string, commands ...string) {
 }
 
 // turnLines is the number of envelopes for the items of queueTurns.
-const turnLines = 11
+const turnLines = 6
 
 // queueTurns puts two turns into the outbox, and returns what the ledger must have of them.
 func queueTurns(t *testing.T, h *Governor, name string) []string {
@@ -56,8 +56,8 @@ func queueTurns(t *testing.T, h *Governor, name string) []string {
 	queueCalls(t, h, name+"a", "ls", deniedCommand, "make")
 	queueCalls(t, h, name+"b", "ls")
 	return []string{
-		"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated",
-		"open computing#0 validated terminated",
+		"computing#0=done computing#1!FATE_VIOLATION computing#2=done terminated",
+		"computing#0=done terminated",
 	}
 }
 
@@ -77,9 +77,29 @@ func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 	}
 
 	for _, session := range slices.Sorted(maps.Keys(sessions)) {
+		checkPrevious(t, sessions[session])
 		all = append(all, story(sessions[session]))
 	}
 	return all
+}
+
+// checkPrevious checks that each accepted step of a session reports the result of the call before it, and no other.
+func checkPrevious(t *testing.T, steps []recordedProof) {
+	t.Helper()
+	var want any
+	for _, step := range steps {
+		if step.name != "SUCCESS" {
+			continue
+		}
+		if got := step.data["previous"]; got != want && !strings.Contains(step.session, "-ahead-") {
+			t.Errorf("in %q, %s reports the previous result %v, want %v", story(steps), step.to, got, want)
+		}
+
+		want = nil
+		if step.data["to"] == outbox.StateComputing {
+			want = step.meta("result")
+		}
+	}
 }
 
 func checkStories(t *testing.T, n *nodetest.Node, first int64, want []string, after string) {
@@ -209,7 +229,7 @@ func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 	}
 }
 
-// Many calls of many sessions take one request, and an allowed call two entries.
+// Many calls of many sessions take one request, and an allowed call one entry.
 func TestOneRequest(t *testing.T) {
 	check.E2E(t)
 
@@ -219,15 +239,15 @@ func TestOneRequest(t *testing.T) {
 	want := queueTurns(t, h, "s")
 	flush(t, h)
 	checkStories(t, n, 0, want, "one batch")
-	if proofs := ledger(t, n); m.count() != 1 || len(proofs) != turnLines || fmt.Sprint(proofs[4].data["via"]) != "[committed active]" {
-		t.Errorf("%d requests made %d entries, and the second call passes through %v",
-			m.count(), len(proofs), proofs[4].data["via"])
+	if proofs := ledger(t, n); m.count() != 1 || len(proofs) != turnLines || proofs[2].data["previous"] != "done" {
+		t.Errorf("%d requests made %d entries, and the second call reports %v",
+			m.count(), len(proofs), proofs[2].data["previous"])
 	}
 
-	const roundItemsMax = client.BatchLinesMax / 4
+	const roundItemsMax = client.BatchLinesMax
 	queueCalls(t, h, "long", slices.Repeat([]string{"ls"}, roundItemsMax+1)...)
 	flush(t, h)
-	if m.count() != 3 || len(ledger(t, n)) != turnLines+2*(roundItemsMax+1)+2 {
+	if m.count() != 3 || len(ledger(t, n)) != turnLines+roundItemsMax+2 {
 		t.Errorf("more items than fit into a round: %d requests in all, %d entries", m.count(), len(ledger(t, n)))
 	}
 }
@@ -272,9 +292,9 @@ func TestLostAnswers(t *testing.T) {
 		flush(t, reopen(t, h))
 		got := strings.Join(stories(t, n, seen), " ") // the steps after a denial can overtake it
 		for step, times := range map[string]int{
-			"computing#0 validated":      2,
+			"computing#0=done":           2,
 			"computing#1!FATE_VIOLATION": 1,
-			"computing#2 validated":      1,
+			"computing#2=done":           1,
 			"computing":                  4,
 			"terminated":                 2,
 		} {
@@ -301,7 +321,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 			return bytes.Join(answers, nil)
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) && waiting(t, h) != 0 { // no item waits for the receipt of an opening
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
 			t.Fatalf("without a receipt for line %d: %v", at, err)
 		}
 
@@ -310,7 +330,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 	}
 
 	for _, r := range logged(t, h) {
-		if want := map[effect.Verdict]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != outbox.StateComputing {
+		if want := 1; len(r.Proofs) != want || r.Proofs[0].To != outbox.StateComputing {
 			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
 		}
 	}
@@ -329,13 +349,13 @@ func TestWrongPredictions(t *testing.T) {
 			func(all []effect.Rule) []effect.Rule {
 				return []effect.Rule{{Name: "mute", Decision: effect.Deny, Match: effect.Match{Does: []effect.Verb{effect.Send}}}}
 			}, deniedCommand,
-			"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated",
+			"computing#0=done computing#1!FATE_VIOLATION computing#2=done terminated",
 		},
 		"an unexpected success": {
 			func(all []effect.Rule) []effect.Rule {
 				return append(all, effect.Rule{Name: "all", Decision: effect.Deny})
 			}, "git push",
-			"open computing#0 validated computing#1 validated computing#2 validated terminated",
+			"computing#0=done computing#1=done computing#2=done terminated",
 		},
 	} {
 		n := region(t)
@@ -363,7 +383,7 @@ func TestDenialThatTheRegionAccepts(t *testing.T) {
 	h := newHome(t, n.URL)
 	queueCalls(t, h, "s", deniedCommand, "ls")
 	flush(t, h)
-	checkStories(t, n, 0, []string{"open computing#0 failed computing#1 validated terminated"}, "without rules")
+	checkStories(t, n, 0, []string{"computing#0 computing#1=done terminated"}, "without rules")
 }
 
 func TestConstitutionInMidChain(t *testing.T) {
@@ -389,54 +409,20 @@ func TestConstitutionInMidChain(t *testing.T) {
 func TestLimitsInMidChain(t *testing.T) {
 	check.E2E(t)
 
-	for says, limit := range map[string]func(*federation.Document){
-		"quota": func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 },
-		"throttled": func(d *federation.Document) {
-			b := &d.Constitution.Breaker
-			b.After = 2
-			b.ThrottleBelow = 0.79
-			b.RestoreAbove = 0.8
-			b.ThrottledPerMinute = 1
-		},
-	} {
-		n := region(t, limit)
-		m := newMeddler(t, n)
-		h := newHome(t, m.url)
-		queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
-		liar := &fsmtest.Sender{
-			AgentID:   h.AgentID("claude-code"),
-			AgentType: pci.AgentPAT,
-			NowMillis: time.Now().UnixMilli(),
-		}
+	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
+	h := newHome(t, n.URL)
+	queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
 
-		key, err := h.Key(liar.AgentID)
-		succeed(t, err)
-		liar.Key = key
-		liar.Follow(n.Document)
-		m.between(2, func() { // refused claims of the same agent open its breaker
-			for range 4 {
-				claim := liar.Sign("session.open", map[string]any{"region": "a", "session": "other"}, "", func(d *pci.Draft) {
-					d.IhsanScore = 0.1
-				})
-				m.forward([][]byte{claim.Canonical()})
-			}
-		})
+	_, err := h.Flush(t.Context())
+	if !errors.Is(err, outbox.ErrLater) || !strings.Contains(err.Error(), "quota") || len(ledger(t, n)) < 2 {
+		t.Fatalf("%v after %s, want a pause in the middle", err, story(ledger(t, n)))
+	}
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) || !strings.Contains(err.Error(), says) || len(ledger(t, n)) < 2 {
-			t.Fatalf("%s: %v after %s, want a pause in the middle", says, err, story(ledger(t, n)))
-		}
-
-		adopt(t, n, func(d *federation.Document) {
-			d.Constitution.Limits.ProofsPerDay = 1000
-			d.Constitution.Breaker.ThrottleBelow = 0
-			d.Constitution.Breaker.RestoreAbove = 0.01
-		})
-
-		flush(t, reopen(t, h)) // the node has forgotten its refusals
-		checkStories(t, n, 0, []string{"open computing#0 validated computing#1 validated computing#2 validated computing#3 validated terminated"}, says)
-		if left := pauses(t, h); len(left) != 0 {
-			t.Errorf("%s: the pauses %v are left", says, left)
-		}
+	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
+	flush(t, reopen(t, h)) // the node has forgotten its refusals
+	checkStories(t, n, 0, []string{"computing#0=done computing#1=done computing#2=done computing#3=done terminated"}, "a quota")
+	if left := pauses(t, h); len(left) != 0 {
+		t.Errorf("the pauses %v are left", left)
 	}
 }
 
@@ -487,7 +473,7 @@ func TestStoreDeletedInARound(t *testing.T) {
 	}
 
 	flush(t, h)
-	checkStories(t, n, 0, []string{"open computing#0 validated terminated", "open computing#new!FATE_VIOLATION"}, "a deleted store")
+	checkStories(t, n, 0, []string{"computing#0=done terminated", "computing#new!FATE_VIOLATION"}, "a deleted store")
 }
 
 // Somebody deletes the folders of a home that is in use.
@@ -505,7 +491,7 @@ func TestMissingFolders(t *testing.T) {
 	queueCalls(t, h, "s", "make", askedCommand)
 	fill(t, h, 1) // an item that is rejected
 	flush(t, h)
-	checkStories(t, n, 0, []string{"open computing#0 validated computing#1!FATE_VIOLATION terminated"}, "deleted folders")
+	checkStories(t, n, 0, []string{"computing#0=done computing#1!FATE_VIOLATION terminated"}, "deleted folders")
 }
 
 // A chain that spends an approval reaches the region twice. The call runs once.
@@ -526,7 +512,7 @@ func TestRepeatedChainSpendsOneApproval(t *testing.T) {
 		t.Fatalf("after the approval: %+v, want no opinion", s)
 	}
 
-	checkStories(t, n, seen, []string{"open computing#t2"}, "before the call runs")
+	checkStories(t, n, seen, []string{"computing#t2"}, "before the call runs")
 	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "bizra approve") {
 		t.Errorf("a second use: %+v, want that it waits again", s)
 	}
@@ -543,5 +529,5 @@ func TestSessionThatHasEnded(t *testing.T) {
 		flush(t, h)
 		succeed(t, homefile.RemoveDurably(h.Path(store.File)))
 	}
-	checkStories(t, n, 0, slices.Repeat([]string{"open computing#0 validated terminated"}, 2), "two turns with one name")
+	checkStories(t, n, 0, slices.Repeat([]string{"computing#0=done terminated"}, 2), "two turns with one name")
 }

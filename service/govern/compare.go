@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/homefile"
@@ -24,6 +25,18 @@ func (g *Governor) LogDigest(line *store.LogLine) string {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(line.First(), &fields) != nil {
 		return ""
+	}
+
+	// The proof was signed before the region denied the call.
+	if submitted, overruled := fields["overruled"]; overruled {
+		for _, name := range [...]string{"overruled", "decision", "rule", "message", "part"} {
+			delete(fields, name)
+		}
+
+		var ruling store.Ruling
+		if json.Unmarshal(submitted, &ruling) != nil || json.Unmarshal(homefile.Encode(ruling), &fields) != nil {
+			return ""
+		}
 	}
 
 	// These are not known yet when the proof is made.
@@ -64,7 +77,7 @@ func LoggedIn(data pci.Value) Logged {
 		At:       meta.At,
 		home:     home,
 		Digest:   meta.Log.Digest,
-		Result:   outbox.ResultIn(data, &meta),
+		Result:   outbox.ResultIn(&meta),
 		Click:    click,
 		answer:   meta.Answer,
 		unsigned: isCall && !namesSigned && meta.Awaits == "",
@@ -75,6 +88,8 @@ func LoggedIn(data pci.Value) Logged {
 func (g *Governor) Compare(record *store.LogLine, proof Logged) string {
 	switch {
 	case proof.ID != record.ID || proof.Digest != g.LogDigest(record):
+		return "call or decision"
+	case record.Overruled != nil && (record.Decision != effect.Deny || proof.Result != ""):
 		return "call or decision"
 	case record.Approval == store.ApprovalClick && !proof.Click:
 		return "approval"

@@ -96,9 +96,9 @@ func TestKilled(t *testing.T) {
 	h := newHome(t, n.URL)
 	kills := 0
 	for _, event := range []struct{ name, before, text, want string }{
-		{"denial", "", bashBefore("%s", "t1", deniedCommand), "open computing!FATE_VIOLATION"},
-		{"call", bashBefore("%s", "t2", "ls"), bashAfter("%s", "t2", "ls", wentWell), "open computing validated"},
-		{"end", bashBefore("%s", "t3", "ls"), stop("%s"), "open suspended terminated"},
+		{"denial", "", bashBefore("%s", "t1", deniedCommand), "computing!FATE_VIOLATION"},
+		{"call", bashBefore("%s", "t2", "ls"), bashAfter("%s", "t2", "ls", wentWell), "computing=done"},
+		{"end", bashBefore("%s", "t3", "ls"), stop("%s"), "suspended terminated"},
 	} {
 		for at, killed := 1, true; killed; at++ {
 			session := fmt.Sprintf("%s-%d", event.name, at)

@@ -7,7 +7,7 @@
 //
 // Four packages do the rest. Package settings says what is in force, store keeps what changes with a call, outbox
 // submits the records, and approval has the calls that wait for a person. The text of calls stays on this machine,
-// unless the configuration says otherwise. A proof has the effects of a call and keyed digests.
+// unless the configuration or the constitution says otherwise. A proof has the effects of a call and keyed digests.
 //
 // The package knows no integration, and cannot stop an agent that hides what it does. It sees only what is reported.
 package govern

@@ -34,6 +34,8 @@ func (g *Governor) enforce(ctx context.Context, att *attempt) (Decision, error) 
 		return g.allow(), nil
 	}
 
+	att.canClick = att.call.CanAsk && g.Outbox().Attended(ctx, att.pending.Agent)
+
 	// A question in the agent's CLI need not wait for the region, unless the call has asked there before.
 	needsSignature := !att.clickIsEnough() && slices.ContainsFunc(ruled.regionalRules(), asks)
 	if needsSignature || att.note.Record != "" {
@@ -74,6 +76,9 @@ func (g *Governor) askPerson(ctx context.Context, att *attempt) (Decision, error
 		att.pending.Data.Approval = store.ApprovalClick // recorded only if the call runs
 		return Decision{Verdict: effect.Ask, Reason: att.ruled.reason() + g.standingHint(att, "")}, nil
 	}
+	if att.call.CanAsk && !att.canClick && !g.IsLocal() {
+		return g.wait(att, " A click cannot approve it, because the agent is not registered as attended.")
+	}
 	return g.wait(att, "")
 }
 
@@ -86,7 +91,7 @@ func (att *attempt) clickIsEnough() bool {
 	// The region may name a rule that this machine does not have yet.
 	isKnown := att.ruled.Rule == "" ||
 		slices.ContainsFunc(rules, func(rule *effect.Rule) bool { return rule.Name == att.ruled.Rule })
-	return att.call.CanAsk && isKnown && !slices.ContainsFunc(rules, needsRegion)
+	return att.canClick && isKnown && !slices.ContainsFunc(rules, needsRegion)
 }
 
 // denyAnyway denies a call for a reason beside its rule.

@@ -261,7 +261,7 @@ func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAla
 	case err != nil:
 	case decision.Verdict == effect.Allow:
 		err = g.confirmFalseAlarm(ctx, att, key)
-	case att.waits || len(att.refusedSessions) > 0:
+	case att.waits || att.refused:
 		decision, err = g.storeAndDeliver(ctx, att, decision)
 	default:
 		decision.Warning = att.whyHopeless()

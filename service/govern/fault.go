@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
@@ -105,10 +105,14 @@ func onlyReads(call *Call, ruled *RuleDecision) bool {
 	if slices.ContainsFunc(ruled.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
 		return false
 	}
+	return isPlainRead(call.Tool, analysis.Arguments(call.Input))
+}
 
-	command, isCommand := guard.Subject(call.Tool, calltext.Arguments(call.Input))
+// isPlainRead reports whether a call uses only [readingTools] or [readingPrograms].
+func isPlainRead(tool string, arguments map[string]any) bool {
+	command, isCommand := guard.Subject(tool, arguments)
 	if !isCommand {
-		return slices.Contains(strings.Fields(readingTools), call.Tool)
+		return slices.Contains(strings.Fields(readingTools), tool)
 	}
 
 	command = strings.ReplaceAll(command, "&&", "|")
@@ -209,6 +213,7 @@ func (g *Governor) storeFaultDenial(tx *store.Tx, att *attempt) error {
 // withhold logs and records a call that is denied for another reason than a rule. fault may be "".
 func (g *Governor) withhold(tx *store.Tx, att *attempt, reason, fault string) error {
 	att.line.Decision = effect.Deny
+	att.line.Overruled = nil
 	att.line.Waiting = ""
 	att.line.Awaits = ""
 	att.log(tx)

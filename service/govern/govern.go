@@ -146,10 +146,15 @@ func (g *Governor) Current() (*Governor, error) {
 // currentFor is [Governor.Current] before a call of an agent is judged; see [outbox.Outbox.Learn].
 func (g *Governor) currentFor(ctx context.Context, agent string) (*Governor, error) {
 	current, err := g.Current()
-	if err == nil && current.Outbox().Learn(ctx, current.AgentID(agent)) {
+	if err != nil {
+		return nil, err
+	}
+
+	current.Outbox().RefreshBreaker(ctx, current.AgentID(agent))
+	if current.Outbox().Learn(ctx, current.AgentID(agent)) {
 		return g.Current()
 	}
-	return current, err
+	return current, nil
 }
 
 // recordTimeout limits how long a call may wait for file locks. Agents wait longer for an answer.

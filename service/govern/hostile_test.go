@@ -49,7 +49,7 @@ func TestTornFiles(t *testing.T) {
 		}
 
 		flush(t, h)
-		if got := story(ledger(t, n)); got != "open computing validated terminated" {
+		if got := story(ledger(t, n)); got != "computing=done terminated" {
 			t.Errorf("%s files: the ledger has %s", name, got)
 		}
 	}
@@ -62,7 +62,7 @@ func TestRejected(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	step := store.Step{To: outbox.StateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}
-	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Steps: []store.Step{step}}
+	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Step: step}
 	change(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
 
 	tell(t, h, bashBefore("s2", "t1", deniedCommand))
@@ -71,7 +71,7 @@ func TestRejected(t *testing.T) {
 	if err != nil || st.Rejected != 1 || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want one rejected record", st, err)
 	}
-	if got := story(ledger(t, n)); got != "open suspended open computing!FATE_VIOLATION" {
+	if got := story(ledger(t, n)); got != "suspended computing!FATE_VIOLATION" {
 		t.Errorf("the ledger has %s", got)
 	}
 }
@@ -96,7 +96,7 @@ func TestOldEnvelopes(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
 	flush(t, h)
 	got := story(ledger(t, n))
-	if rest := strings.ReplaceAll(got, "open!POLICY_MISMATCH ", ""); rest == got || rest != "open computing validated" { // on a busy machine it is refused twice
+	if rest := strings.ReplaceAll(got, "open!POLICY_MISMATCH ", ""); rest == got || rest != "computing=done" { // on a busy machine it is refused twice
 		t.Errorf("the ledger has %s", got)
 	}
 
@@ -108,7 +108,7 @@ func TestOldEnvelopes(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
 	flush(t, h)
 	got = story(ledger(t, n)[len(items):])
-	if got != "computing validated" || waiting(t, h) != 0 {
+	if got != "computing=done" || waiting(t, h) != 0 {
 		t.Errorf("the ledger has %s, %d items wait", got, waiting(t, h))
 	}
 }
@@ -161,9 +161,9 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 				t.Fatalf("%+v, %v; want %d stand-ins, and a record that waits and says %q", st, err, c.rejected, c.says)
 			}
 
-			want := "open computing!FATE_VIOLATION"
+			want := "computing!FATE_VIOLATION"
 			if c.rejected > 0 {
-				want = "open suspended"
+				want = "suspended"
 			}
 			if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 				t.Fatal(err)
@@ -266,8 +266,8 @@ func TestGarbageInTheOutbox(t *testing.T) {
 
 	// Each record has a session of its own, and sessions arrive in any order.
 	got := story(ledger(t, n))
-	before, after, hasCall := strings.Cut(" "+got, " open computing!FATE_VIOLATION")
-	if !hasCall || before+after != strings.Repeat(" open suspended", len(garbage)) {
+	before, after, hasCall := strings.Cut(" "+got, " computing!FATE_VIOLATION")
+	if !hasCall || before+after != strings.Repeat(" suspended", len(garbage)) {
 		t.Errorf("the ledger has %q, want the denied call and a record for each other row", got)
 	}
 }

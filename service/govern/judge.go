@@ -8,13 +8,16 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/settings"
@@ -29,12 +32,16 @@ type Judge struct {
 	tools          effect.Declarations
 	limits         budget.Limits
 	earlierReaders []effect.Rule
+
+	inRegion *constitution.Policy
+	analyzer func() *analysis.Analyzer // most calls need none
 }
 
 // NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is
 // committed, where a link leads, or what a script does. If the project's folder does not exist, it decides by the call
 // alone.
 func NewJudge(p *settings.Policy) *Judge {
+	inRegion := p.InRegion()
 	return &Judge{
 		policy:         p,
 		guard:          newGuard(p.Labels),
@@ -42,8 +49,13 @@ func NewJudge(p *settings.Policy) *Judge {
 		tools:          p.Tools,
 		limits:         p.Limits(),
 		earlierReaders: earlierReaders(p),
+		inRegion:       inRegion,
+		analyzer:       sync.OnceValue(func() *analysis.Analyzer { return analysis.New(inRegion) }),
 	}
 }
+
+// Breaker returns the thresholds of the circuit breaker.
+func (j *Judge) Breaker() reputation.Breaker { return j.policy.Breaker }
 
 func newGuard(labels map[string][]string) *guard.Guard {
 	return guard.New(guard.Config{Labels: labels, ReadFiles: true})
@@ -60,6 +72,9 @@ type RuleDecision struct {
 	Policy  string         // hash of the constitution that decided
 	Asking  []*effect.Rule // of all layers; an approval must satisfy each
 
+	// Forbidden says that a deny rule applies, and not just a limit or a fault. Only that costs reputation.
+	Forbidden bool
+
 	// These come from the rules of the federation and the region alone, so they may go into a proof.
 	Shared  effect.Verdict // what the region will say, if the call is within its limits
 	Effects []effect.Effect
@@ -73,7 +88,9 @@ type RuleDecision struct {
 	ratingErr error          // the store could not be read
 
 	findings []guard.Finding
-	private  bool // see [withoutMemories]
+	sent     disclosure
+	tier     budget.Tier // of the call's session
+	private  bool        // see [withoutMemories]
 
 	earlier *store.EarlierCall // nil unless a rule needs it
 
@@ -89,11 +106,18 @@ func (j *Judge) Judge(c guard.Call) RuleDecision {
 // judge decides about a tool call.
 func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
 	traced := j.trace(call, about.ofSDK)
+	about.folders = folders{Dir: call.Dir, Home: call.Home, Project: call.Project}
 	about.Programs = func() ([]string, error) {
 		if !traced.Complete {
 			return nil, errors.New("it is not clear which programs the call runs: write their names out")
 		}
 		return traced.Programs, nil
+	}
+
+	// The guard lists no effect for a harmless read. But an open breaker passes only calls that declare one.
+	if about.breakerOpen && len(traced.Findings) == 0 && isPlainRead(call.Tool, call.Input) {
+		read := effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.UnknownPlace}
+		traced.Findings = []guard.Finding{{Effect: read}}
 	}
 
 	rating, err := about.ratingOf(traced)
@@ -136,9 +160,8 @@ func (j *Judge) judgeRated(about *subject, traced *origin.Call, rating origin.Ra
 	}
 
 	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(traced.Call)) }
-	ruled := j.byAllLayers(about, withOrigin(traced.Findings), examine)
+	ruled := j.byAllLayers(about, withOrigin(traced.Findings), counts, examine)
 	ruled.Rating = rating
-	ruled.Targets = counts
 	return ruled
 }
 
@@ -160,7 +183,7 @@ func (j *Judge) decide(about *subject, effects []effect.Effect) RuleDecision {
 	for i := range effects {
 		findings[i].Effect = effects[i]
 	}
-	return j.byAllLayers(about, findings, func(*guard.Guard) []guard.Finding { return findings })
+	return j.byAllLayers(about, findings, effect.Targets{}, func(*guard.Guard) []guard.Finding { return findings })
 }
 
 // Machine describes where a call was made. The zero value is this machine and this user, as the hook sees them.
@@ -199,10 +222,12 @@ func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, err
 func (g *Governor) subjectOf(call *Call) *subject {
 	earlier := sync.OnceValues(func() ([]condition.EarlierCall, error) { return g.earlierThan(call) })
 	return &subject{
-		Facts:   call.facts(time.Now(), earlier),
-		who:     g.Outbox().Who(g.AgentID(call.Agent)),
-		project: settings.ProjectOf(call.Folder),
-		ofSDK:   call.isOfSDK(),
+		Facts:       call.facts(time.Now(), earlier),
+		who:         g.Outbox().Who(g.AgentID(call.Agent)),
+		project:     settings.ProjectOf(call.Folder),
+		ofSDK:       call.isOfSDK(),
+		perTurn:     call.PerTurn,
+		breakerOpen: g.Outbox().BreakerOpen(g.AgentID(call.Agent)),
 		rate: func(targets []origin.Target) (origin.Rating, error) {
 			return g.rate(g.conversationToRate(call), targets)
 		},
@@ -220,7 +245,7 @@ func (m Machine) call(c *Call) guard.Call {
 func toolCall(c *Call, home, project string) guard.Call {
 	return guard.Call{
 		Tool:     c.Tool,
-		Input:    calltext.Arguments(c.Input),
+		Input:    analysis.Arguments(c.Input),
 		Dir:      cmp.Or(c.Folder, home),
 		Bases:    c.Bases,
 		Granted:  c.Granted,

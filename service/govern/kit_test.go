@@ -20,6 +20,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/settings"
@@ -176,6 +178,29 @@ type recordedProof struct {
 	data                      map[string]any
 }
 
+func (p *recordedProof) meta(name string) any {
+	meta, _ := p.data["meta"].(map[string]any)
+	return meta[name]
+}
+
+// attend registers an agent of a home as attended, as `bizra up` does.
+func attend(t *testing.T, h *Governor, n *nodetest.Node, name string) {
+	t.Helper()
+	key, err := h.Key(h.AgentID(name))
+	succeed(t, err)
+
+	agent := operate.Agent{ID: h.AgentID(name), Key: key.Public(), Owner: "ada", Type: "PAT", Attended: true}
+	asOperator(t, h, n, operate.RegisterAgent(agent))
+}
+
+// attendOffline stores that a region has called an agent attended.
+func attendOffline(t *testing.T, h *Governor, name string) {
+	t.Helper()
+	id := h.AgentID(name)
+	known := map[string]any{"agent": id, "attended": true}
+	succeed(t, homefile.WriteJSON(h.Path("admissions", homefile.KeyOf(id)+".json"), known, false))
+}
+
 // ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only
 // within a session, so on a slow machine the entries of two sessions alternate.
 func ledger(t testing.TB, n *nodetest.Node) []recordedProof {
@@ -224,14 +249,14 @@ func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProo
 	return all, size
 }
 
-// proofsOf returns the proof in an entry, if it has one.
+// proofsOf returns the proof in an entry, if it has one. It leaves out those that only register an agent.
 func proofsOf(t testing.TB, text []byte) []recordedProof {
 	t.Helper()
 	e, err := fsm.ParseEntry(text)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e.Envelope == nil {
+	if e.Envelope == nil || e.Envelope.Payload.Action == "agent.register" || strings.Contains(e.Outcome.Session, "-agent-") {
 		return nil
 	}
 
@@ -257,8 +282,8 @@ func story(proofs []recordedProof) string {
 	var parts []string
 	for _, p := range proofs {
 		what := p.to
-		if p.action == "session.open" {
-			what = "open"
+		if result := p.meta("result"); result != nil && !strings.HasPrefix(p.to, "suspended") {
+			what += fmt.Sprint("=", result)
 		}
 		if p.name != "SUCCESS" {
 			what += "!" + strings.TrimPrefix(p.name, "REJECT_")

@@ -28,6 +28,11 @@ type subject struct {
 	project string                         // root folder; "" has no layer
 	fits    func(*effect.Rule, int64) bool // see [Machine.Fits]
 
+	folders     folders // zero for a model call
+	perTurn     bool    // see [Call.PerTurn]
+	breakerOpen bool
+	isMemory    bool // the region applies only its rules to memory.store
+
 	ofSDK bool                                         // see [origin.Call.OfSDK]
 	rate  func([]origin.Target) (origin.Rating, error) // may be nil
 }
@@ -39,31 +44,33 @@ type judgment struct {
 	examine func(*guard.Guard) []guard.Finding
 	ruled   RuleDecision
 
-	evaluations map[costShare]*condition.Evaluation
+	evaluations map[condition.Share]*condition.Evaluation
 	holds       map[effect.Condition]bool
 	problems    map[string]string // by the name of a rule
 }
 
-// costShare names the rules that share [condition.CostMax]. Otherwise a costly rule on trial, or of another layer,
-// could make a rule apply.
-type costShare struct {
-	layer effect.Layer
-	trial bool
-}
-
 // byAllLayers decides about a call. examine returns its findings again, with the labels of another guard.
 func (j *Judge) byAllLayers(
-	about *subject, findings []guard.Finding, examine func(*guard.Guard) []guard.Finding,
+	about *subject, findings []guard.Finding, targets effect.Targets, examine func(*guard.Guard) []guard.Finding,
 ) RuleDecision {
 	work := &judgment{
 		judge:       j,
 		about:       about,
 		examine:     examine,
-		evaluations: map[costShare]*condition.Evaluation{},
+		evaluations: map[condition.Share]*condition.Evaluation{},
 		holds:       map[effect.Condition]bool{},
 		problems:    map[string]string{},
 	}
-	work.applyShared(findings)
+
+	sent, added := j.asRegion(about, findings)
+	work.ruled = RuleDecision{
+		Verdict: effect.Allow,
+		Policy:  j.policy.Hash,
+		Targets: targets,
+		sent:    sent,
+		tier:    j.tierFor(about.perTurn),
+	}
+	work.applyShared(append(slices.Clip(findings), added...))
 
 	if floor := j.policy.Floor; floor != nil {
 		before := work.ruled.Verdict
@@ -77,6 +84,8 @@ func (j *Judge) byAllLayers(
 	if work.ruled.Verdict != effect.Deny {
 		work.applyLocal(j.policy.ProjectLayer(about.project), effect.Deny)
 	}
+
+	work.applyFate()
 	return work.ruled
 }
 
@@ -84,12 +93,8 @@ func (j *Judge) byAllLayers(
 func (w *judgment) applyShared(findings []guard.Finding) {
 	rules := w.judge.policy.Rules
 	ruled := &w.ruled
-	*ruled = RuleDecision{
-		Verdict:  effect.Allow,
-		Effects:  guard.Effects(findings),
-		Policy:   w.judge.policy.Hash,
-		findings: findings,
-	}
+	ruled.Effects = guard.Effects(findings)
+	ruled.findings = findings
 	if len(findings) > 0 {
 		ruled.Main = &findings[0].Effect
 	}
@@ -174,6 +179,9 @@ func (w *judgment) tighten(rules []effect.Rule, decision *effect.Decision, findi
 			ruled.Asking = append(ruled.Asking, &rules[i])
 		}
 	}
+	if decision.Forbidden && !strings.HasSuffix(rules[decision.Rule].Name, "/"+settings.RuleInvalidFile) {
+		ruled.Forbidden = true
+	}
 	if !decision.Verdict.Stricter(ruled.Verdict) {
 		return
 	}
@@ -201,6 +209,12 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 	}
 
 	holds, err := w.evaluationFor(rule).Holds(rule.When.Text)
+
+	// The leader has no disk, so a condition can hold there although it does not here.
+	if analyzed := w.ruled.sent.analysis; analyzed != nil && slices.Contains(analyzed.Held, rule.When.ID) {
+		holds = true
+	}
+
 	w.holds[rule.When] = holds
 	if err != nil {
 		// The error is quoted, because it may repeat the words of a model or of a project's file.
@@ -215,12 +229,11 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 const projectTimeMax = 2 * time.Second
 
 func (w *judgment) evaluationFor(rule *effect.Rule) *condition.Evaluation {
-	layer, _ := effect.SplitName(rule.Name)
-	share := costShare{layer: layer, trial: rule.Trial}
+	share := condition.ShareOf(rule)
 
 	switch {
 	case w.evaluations[share] != nil:
-	case layer == effect.ProjectLayer:
+	case share.Layer == effect.ProjectLayer:
 		w.evaluations[share] = w.judge.conditions.Begin(factsForProject(&w.about.Facts))
 		w.evaluations[share].Deadline = time.Now().Add(projectTimeMax)
 	default:

@@ -3,7 +3,6 @@ package govern
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
@@ -176,16 +174,14 @@ func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
 	att.line.Why = format.Clip(request.Why, calltext.CommandMax)
 	att.line.Observed = g.Config.Mode == settings.Observe && att.ruled.Verdict != effect.Allow
 
+	att.pending = g.pendingOf(att)
+
 	// The digest of the request would delay the first token, so it is computed with the answer. But if a rule is
 	// against the request or counts it, its first step may be submitted now, and it may have a secret.
-	var input any = map[string]string{"tool": ToolModel}
 	if att.ruled.Verdict != effect.Allow || len(att.ruled.limits()) > 0 {
-		input = recorded{Tool: ToolModel, Sealed: g.SaltedDigest(request.Request)}
+		att.pending.sealRequest(g.SaltedDigest(request.Request))
 	}
 
-	const description = "A request of an agent to a model, as the gateway received it."
-	first := outbox.Transition(outbox.StateComputing, "ask_model", "send", input, description)
-	att.pending = g.pendingWithStep(att, first)
 	att.pending.Key = modelKey
 	att.pending.Model = model
 	att.pending.Data.Meta.Inference = &wire.ModelMeta{Inference: *model}
@@ -196,6 +192,14 @@ func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
 		Estimated:    true,
 		Interrupted:  true,
 	})
+}
+
+// sealRequest notes the digest of a request. That is the input of its step, unless disclose has selected the call.
+func (p *pendingCall) sealRequest(digest settings.Sealed) {
+	p.Sealed = &digest
+	if p.Data.Input == nil {
+		p.Data.Input = homefile.Marshal(digest)
+	}
 }
 
 // answerModelCall decides about a request that the limits cover, and stores the attempt.
@@ -341,11 +345,9 @@ func (g *Governor) AfterModel(ctx context.Context, ticket *ModelTicket, answer M
 type modelResult struct {
 	facts   *client.Answered
 	failure string
-	output  any    // data.input of the result's step
-	form    string // of output
 
-	receipt       []detached.Text // a peer's, if there is one
-	receiptDigest json.RawMessage
+	request, answer recorded
+	receipt         string // a peer's, or ""
 }
 
 // describeAnswer computes the digests of a request and its answer. It adds that of the request to the pending call.
@@ -353,26 +355,25 @@ func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, fact
 	// If the request has a memory, the answer may repeat it.
 	private := g.Config.Record == settings.RecordFull && memoryMention().Match(ticket.call.Request)
 
-	first := &ticket.pending.Data
-	request, hasDigest := first.Input.(recorded)
-	if !hasDigest {
-		request = g.recordModelText(ticket.call.Request, private)
-		first.Input = request
-		first.Meta.Record = request.form
+	result := &modelResult{
+		facts:   facts,
+		failure: format.Clip(secret.Mask(answer.Error), store.ErrorMax),
+		answer:  g.recordModelText(answer.Body, private),
 	}
+	if ticket.pending.Sealed == nil {
+		result.request = g.recordModelText(ticket.call.Request, private)
+		ticket.pending.sealRequest(result.request.Sealed)
+	}
+	facts.Request = *ticket.pending.Sealed
+	facts.Answer = result.answer.Sealed
 
-	output := g.recordModelText(answer.Body, private)
-	facts.Request = request.Sealed
-	facts.Answer = output.Sealed
-	failure := format.Clip(secret.Mask(answer.Error), store.ErrorMax)
-	result := &modelResult{facts: facts, failure: failure, output: output, form: output.form}
-
-	// A receipt that is empty or too long has no digest.
-	receipt := detached.Text{Text: string(answer.Receipt)}
-	_, _ = rand.Read(receipt.Salt[:]) // it never fails
-	if digest, err := receipt.Digest(); err == nil && len(pci.AppendString(nil, receipt.Text)) <= receiptEscapedMax {
-		result.receipt = []detached.Text{receipt}
-		result.receiptDigest = homefile.Marshal(digest)
+	// One submission must have room for all three texts.
+	receiptSize := len(pci.AppendString(nil, string(answer.Receipt)))
+	if receiptSize <= receiptEscapedMax {
+		result.receipt = string(answer.Receipt)
+		if receiptSize > receiptEscapedMax-2*len(result.request.text) {
+			result.request = recorded{obstacle: obstacleSize}
+		}
 	}
 	return result
 }
@@ -381,16 +382,16 @@ func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, fact
 // too long to submit.
 const receiptEscapedMax = 160 << 10
 
-// recordModelText is like [Governor.record], but the result always has a digest, and never a text with a secret.
+// recordModelText is like [Governor.record], but also takes a stream of events.
 func (g *Governor) recordModelText(text []byte, private bool) recorded {
-	kept := recorded{Tool: ToolModel, Sealed: g.SaltedDigest(text), form: settings.RecordDigest}
+	kept := recorded{Sealed: g.SaltedDigest(text)}
 	if g.Config.Record != settings.RecordFull {
 		return kept
 	}
 
 	fits := len(text) <= recordedBytesMax
 	if fits && secret.KindInJSON(text) != "" {
-		kept.form += ", because the text has a secret"
+		kept.obstacle = "has a secret"
 		return kept
 	}
 
@@ -399,51 +400,38 @@ func (g *Governor) recordModelText(text []byte, private bool) recorded {
 		text = homefile.Encode(string(text))
 	}
 
-	full := g.record(ToolModel, text, private)
-	kept.Text = full.Text
-	kept.form = full.form
-	return kept
+	full := g.record(text, private)
+	full.Sealed = kept.Sealed
+	return full
 }
 
 // stepData returns the data of the step with the answer.
-func (r *modelResult) stepData(model *client.Inference) *outbox.StepData {
-	const description = "What a model answered, as the gateway measured it."
-	data := outbox.Transition(outbox.StateValidated, "return_model", "read", r.output, description)
+func (r *modelResult) stepData(pending *pendingCall) *outbox.StepData {
+	data := pending.ended()
 	data.Spent = spentBy(r.facts)
-	data.Meta.Record = r.form
-	data.Meta.Result = store.ResultDone
 	data.Meta.TookMillis = r.facts.TookMillis
-	data.Meta.Inference = &wire.ModelMeta{Inference: *model, Answered: r.facts}
-	data.Meta.Receipt = r.receiptDigest
+	data.Meta.Inference = &wire.ModelMeta{Inference: *pending.Model, Answered: r.facts}
+	data.Meta.Answer = answerDigest(r.facts)
+	data.Meta.Output = data.Attach(r.answer.text)
+	data.Meta.Receipt = data.Attach(r.receipt)
 
-	switch {
-	case r.facts.Interrupted || r.failure != "":
-		data.To = outbox.StateFailed
-		data.Reason = "the model's answer is missing or incomplete"
-		data.Observation = new(outbox.ObservedFailed)
+	// The request is not data.input, because the leader would take a conversation for the arguments of a tool.
+	data.Meta.Request = data.Attach(r.request.text)
+	data.Meta.Record = digestBecause(r.request.obstacle)
+	if data.Meta.Request != nil {
+		data.Meta.Record = settings.RecordFull
+	}
+
+	data.Meta.Result = store.ResultDone
+	if r.facts.Interrupted || r.failure != "" {
 		data.Meta.Result = store.ResultFailed
-	case r.facts.Cut || r.facts.BadArguments:
-		data.Observation = new(outbox.ObservedFlawed)
-	default:
-		data.Observation = new(outbox.ObservedDone)
 	}
 	return data
 }
 
 // finishModelCall records a model call. The monitor does not see it, because it looks for loops of tools.
 func (g *Governor) finishModelCall(tx *store.Tx, pending *pendingCall, result *modelResult) error {
-	answer := result.stepData(pending.Model)
-	pending.Data.Meta.Answer = answerDigest(result.facts)
-
-	var steps []store.Step
-	if pending.forbidden() {
-		only := pending.notEnforced("a request went to a model although a rule is against it", answer)
-		steps = []store.Step{only.Step()}
-	} else {
-		steps = pending.stepsWith(answer)
-	}
-	withAnswer := slices.IndexFunc(steps, func(step store.Step) bool { return step.To != outbox.StateComputing })
-	steps[withAnswer].Texts = result.receipt
+	answer := result.stepData(pending)
 
 	// The reservation ends at the moment when the sums have the answer, so no request counts both or neither.
 	tx.AfterCommit(func() { g.reservations.release(pending.Record) })
@@ -454,7 +442,7 @@ func (g *Governor) finishModelCall(tx *store.Tx, pending *pendingCall, result *m
 		Answer:  result.facts,
 		Failure: result.failure,
 	}
-	return g.finish(tx, tx.Turn(pending.CLI), pending, line, steps...)
+	return g.finish(tx, tx.Turn(pending.CLI), pending, line, answer.Step())
 }
 
 // answerDigest is in the step that names a call's line in the log, so that a later change of the counts in the log can
@@ -473,7 +461,6 @@ func (g *Governor) RecoverModelCalls(ctx context.Context) error {
 			lost := &modelResult{
 				facts:   pending.Lost,
 				failure: "the service stopped before the answer ended",
-				output:  map[string]string{"tool": ToolModel},
 			}
 			if err := g.finishModelCall(tx, pending, lost); err != nil {
 				return err
@@ -508,11 +495,7 @@ func (g *Governor) RecordAudit(ctx context.Context, agent string, verdict *clien
 }
 
 func (g *Governor) storeAudit(tx *store.Tx, att *attempt) error {
-	const description = "An auditor's verdict on whether an answer came from the model that its receipt names."
-	input := map[string]string{"tool": ToolAudit}
-	first := outbox.Transition(outbox.StateComputing, "audit_answer", "read", input, description)
-	pending := g.pendingWithStep(att, first)
-
+	pending := g.pendingOf(att)
 	data := pending.suspended("an answer was audited")
 	data.Meta.Audit = att.line.Audit
 	data.Meta.Result = store.ResultDone

@@ -157,8 +157,8 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	flush(t, h)
 
 	proofs := ledger(t, n)
-	const want = "open computing validated computing validated computing validated computing failed computing failed computing!"
-	if got := story(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated open computing validated") {
+	const want = "computing=done computing=done computing=done computing=failed computing=failed computing!"
+	if got := story(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
 		t.Fatalf("the ledger has %s", got)
 	}
 	answers := answersIn(proofs)
@@ -229,7 +229,7 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 	succeed(t, h.RecoverModelCalls(t.Context()), h.RecoverModelCalls(t.Context()))
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got, want := story(proofs), "open"+strings.Repeat(" computing validated", 20)+" computing failed"; got != want {
+	if got, want := story(proofs), "open"+strings.Repeat(" computing=done", 20)+" computing=failed"; got != want {
 		t.Fatalf("the ledger has %s, want %s", got, want)
 	}
 
@@ -317,7 +317,7 @@ func TestTextsOfModelCalls(t *testing.T) {
 		}
 
 		got := fmt.Sprint(strings.Contains(kept, "France"), strings.Contains(kept, "Paris"), strings.Contains(kept, longest))
-		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(story(proofs), "computing validated") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
+		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(story(proofs), "computing=done") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
 			t.Errorf("%s of %.20q with a receipt of %d bytes: %s with the texts %s, want %s",
 				test.record, test.prompt, len(test.receipt), story(proofs), got, test.want)
 		}

@@ -128,7 +128,7 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got, want := story(proofs), "open"+strings.Repeat(" computing failed", red)+strings.Repeat(" computing validated", 3); got != want {
+	if got, want := story(proofs), "open"+strings.Repeat(" computing=failed", red)+strings.Repeat(" computing=done", 3); got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
 	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"observation":0`) || !strings.Contains(text, wastedRed) || strings.Contains(text, "TestCart") {

@@ -62,7 +62,7 @@ func update[T any](ctx context.Context, g *Governor, path string, change func(*T
 }
 
 // learn looks for remedies in the result of a call.
-func (g *Governor) learn(ctx context.Context, c *Call, output []byte, seen observation, operation string) {
+func (g *Governor) learn(ctx context.Context, c *Call, output []byte, seen observation, effects []effect.Effect) {
 	call := &remedy.Call{
 		Session:  homefile.KeyOf(c.Session),
 		Subagent: c.Subagent,
@@ -71,12 +71,18 @@ func (g *Governor) learn(ctx context.Context, c *Call, output []byte, seen obser
 		Command:  seen.command,
 		Output:   output,
 		Failed:   seen.failed,
-		Edits:    operation == "write" || operation == "delete",
+		Edits:    onlyEdits(effects),
 		Allowed:  func() bool { _, j := g.judge(c, time.Now()); return j.Verdict == effect.Allow },
 	}
 
 	// After an error only a remedy is lost. The call is recorded all the same.
 	_ = update(ctx, g, g.remediesPath(c.Folder), func(b *remedy.Book) bool { return b.Add(call) })
+}
+
+// onlyEdits reports whether a call writes or deletes, but neither runs nor sends anything.
+func onlyEdits(effects []effect.Effect) bool {
+	doesMore := func(e effect.Effect) bool { return e.Does == effect.Run || e.Does == effect.Send }
+	return slices.ContainsFunc(effects, effect.Effect.Changes) && !slices.ContainsFunc(effects, doesMore)
 }
 
 // Remedies returns the remedies of a folder's project, the newest first.

@@ -8,53 +8,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
-
-func TestOperations(t *testing.T) {
-	for tool, want := range map[string]string{
-		"Bash":                      "use_bash",
-		"mcp__github__create_issue": "use_mcp_github_create_issue",
-		"write_file":                "use_write_file",
-		"Ünïcode":                   "use_n_code",
-		"???":                       "use",
-	} {
-		if got := operationOf("use", tool); got != want {
-			t.Errorf("%s: %q, want %q", tool, got, want)
-		}
-	}
-
-	effects := func(verbs string) (all []effect.Effect) {
-		for _, does := range strings.Fields(verbs) {
-			all = append(all, effect.Effect{Does: effect.Verb(does), What: "files", Where: "project"})
-		}
-		return all
-	}
-
-	for verbs, want := range map[string]string{
-		"":             "read",
-		"read":         "read",
-		"read write":   "write",
-		"write delete": "delete",
-		"read send":    "send",
-		"send write":   "execute",
-		"read run":     "execute",
-	} {
-		got := outbox.OperationType(effects(verbs))
-		if got != want {
-			t.Errorf("%q: %q, want %q", verbs, got, want)
-		}
-		if _, ok := budget.ParseTask(outbox.Transition(outbox.StateComputing, "use_bash", got, nil, "").Task); !ok {
-			t.Errorf("%q has a task without a budget", verbs)
-		}
-	}
-}
 
 // TestFirstUse opens a new home in many goroutines at once, as CLIs do. All must find the same secret and keys.
 func TestFirstUse(t *testing.T) {

@@ -32,6 +32,7 @@ type pendingCall struct {
 	Overdue    bool            `json:"overdue,omitempty"` // it has a record; see [Governor.recordOverdue]
 	Private    bool            `json:"private,omitempty"` // the result may have the words of a memory
 	Against    string          `json:"against,omitempty"` // rule that forbids the call
+	Tier       string          `json:"tier,omitempty"`    // see [store.Item.Tier]
 	Noisy      *noisyTargets   `json:"noisy,omitempty"`
 	Data       outbox.StepData `json:"data"` // data of the transition to computing
 
@@ -40,8 +41,9 @@ type pendingCall struct {
 	Gist      string            `json:"gist,omitempty"`     // only at the gateway; see [Governor.gist]
 	Arguments []string          `json:"arguments,omitzero"` // only at the gateway; see [Governor.argumentDigests]
 
-	Model *client.Inference `json:"model,omitempty"` // only of a model call
-	Lost  *client.Answered  `json:"lost,omitempty"`  // what is recorded if the gateway is killed before the answer ends
+	Model  *client.Inference `json:"model,omitempty"` // only of a model call
+	Sealed *settings.Sealed  `json:"-"`               // digest of its request, once it is computed
+	Lost   *client.Answered  `json:"lost,omitempty"`  // what is recorded if the gateway is killed before the answer ends
 }
 
 // modelKey is the key of all pending calls of models. They outlast the end of a turn, because an answer may.
@@ -143,14 +145,22 @@ func (g *Governor) withInput(candidates []*pendingCall, call *Call, input string
 }
 
 // item returns the record of the call for the outbox.
-func (p *pendingCall) item(kind string, steps ...store.Step) *store.Item {
-	return &store.Item{Kind: kind, Agent: p.Agent, Session: p.Session, Tool: p.Tool, Record: p.Record, Steps: steps}
+func (p *pendingCall) item(kind string, step store.Step) *store.Item {
+	return &store.Item{
+		Kind:    kind,
+		Agent:   p.Agent,
+		Session: p.Session,
+		Tool:    p.Tool,
+		Record:  p.Record,
+		Tier:    p.Tier,
+		Step:    step,
+	}
 }
 
 // finish moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
 // does all that, a call is recorded exactly once.
 func (g *Governor) finish(
-	tx *store.Tx, turn *store.Turn, pending *pendingCall, result *store.LogLine, steps ...store.Step,
+	tx *store.Tx, turn *store.Turn, pending *pendingCall, result *store.LogLine, step store.Step,
 ) error {
 	turn.Calls++
 	if result.Result == store.ResultFailed {
@@ -166,7 +176,7 @@ func (g *Governor) finish(
 
 	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
-	item := pending.item(store.ItemCall, steps...)
+	item := pending.item(store.ItemCall, step)
 	if !pending.inLedger() {
 		item.Agent = settings.RenamedAgent(item.Agent, g.Config.Name)
 	}

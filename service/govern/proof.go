@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/calltext"
@@ -17,49 +16,51 @@ import (
 	"github.com/bizra/bizra/service/store"
 )
 
-// recordedBytesMax is the longest text in a full record. An envelope has little more room.
+// recordedBytesMax is the longest text in a full record.
 const recordedBytesMax = 32 << 10
 
-// recorded is a text in a proof, or its digest.
+// recorded is what the region gets of a tool's output, or of a model's request or answer.
 type recorded struct {
-	Tool string          `json:"tool"`
-	Text json.RawMessage `json:"text,omitempty"` // only in full records
 	settings.Sealed
-
-	form string // for [wire.CallMeta.Record]
+	text     string // canonical JSON; only in full records
+	obstacle string // why a full record lacks the text
 }
 
 // record returns a text as the configuration says: in full or as a digest. A private text may have the words of a
 // memory.
-func (g *Governor) record(tool string, text []byte, private bool) recorded {
-	asDigest := func(because string) recorded {
-		return recorded{Tool: tool, Sealed: g.SaltedDigest(text), form: settings.RecordDigest + because}
-	}
+func (g *Governor) record(text []byte, private bool) recorded {
+	kept := recorded{Sealed: g.SaltedDigest(text)}
 	if g.Config.Record != settings.RecordFull {
-		return asDigest("")
-	}
-	if private || (len(text) <= recordedBytesMax && memoryMention().Match(text)) {
-		return asDigest(", because the text may have a memory")
+		return kept
 	}
 
 	value, err := pci.Parse(text, pci.Limits{BytesMax: recordedBytesMax, DepthMax: calltext.InputDepthMax})
 	if err != nil {
-		return asDigest(", because the text does not fit into a proof")
+		kept.obstacle = obstacleSize
+		return kept
 	}
 
-	canonical := value.Canonical()
-	if secret.In(canonical) || calltext.NodeRefuses(canonical) {
-		return asDigest(", because the text has a secret")
+	kept.obstacle = obstacleTo(value.Canonical(), recordedBytesMax, private)
+	if kept.obstacle == "" {
+		kept.text = value.Canonical()
 	}
-	return recorded{Tool: tool, Text: []byte(canonical), form: settings.RecordFull}
+	return kept
 }
 
-const operationBytesMax = 200
+// addTo returns the digest that stands for the text in a step. It attaches the text of a full record.
+func (r *recorded) addTo(step *outbox.StepData) json.RawMessage {
+	if r.text == "" {
+		return homefile.Marshal(r.Sealed)
+	}
+	return step.Attach(r.text)
+}
 
-// operationOf returns the name of a tool's use, such as "use_bash". The intent has the same words.
-func operationOf(verb, tool string) string {
-	name := verb + "_" + strings.ReplaceAll(settings.PlainName(tool), "-", "_")
-	return strings.TrimRight(name[:min(len(name), operationBytesMax)], "_")
+// digestBecause returns meta.record for a text that is not sent. obstacle may be "".
+func digestBecause(obstacle string) string {
+	if obstacle == "" {
+		return settings.RecordDigest
+	}
+	return settings.RecordDigest + ", because the text " + obstacle
 }
 
 func (g *Governor) inputDigest(c *Call) string {
@@ -69,18 +70,11 @@ func (g *Governor) inputDigest(c *Call) string {
 // newPendingCall returns what must be kept of a tool call until its result arrives.
 func (g *Governor) newPendingCall(att *attempt) *pendingCall {
 	call := att.call
-	input := g.record(call.Tool, call.Input.AppendCanonical(nil), att.ruled.private)
-
-	// That the guard found nothing is no evidence of a read.
-	kind := outbox.OperationType(att.ruled.Effects)
-	if len(att.ruled.Effects) == 0 && !onlyReads(call, att.ruled) {
-		kind = "execute"
+	pending := g.pendingOf(att)
+	if pending.Data.Input == nil {
+		pending.Data.Input = homefile.Marshal(g.SaltedDigest(call.Input.AppendCanonical(nil)))
 	}
 
-	const description = "A tool call of an agent, as its CLI reported it before it ran."
-	first := outbox.Transition(outbox.StateComputing, operationOf("use", call.Tool), kind, input, description)
-	pending := g.pendingWithStep(att, first)
-	pending.Data.Meta.Record = input.form
 	if call.Event == EventGateway {
 		pending.Gist = g.gist(call.Tool, call.Input)
 		pending.Arguments = g.argumentDigests(call.Input, nil)
@@ -88,14 +82,20 @@ func (g *Governor) newPendingCall(att *attempt) *pendingCall {
 	return pending
 }
 
-// pendingWithStep returns the pending call of an attempt, and completes its first step.
-func (g *Governor) pendingWithStep(att *attempt, first *outbox.StepData) *pendingCall {
-	first.Tool = att.call.Tool
-	first.Effects = att.ruled.Effects
-	first.Targets = att.ruled.Targets
-	first.Cleared = att.ruled.Cleared
-	first.Amounts = att.ruled.Amounts
-	first.Meta = g.metaOf(att, first.Meta.Description)
+// pendingOf returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
+func (g *Governor) pendingOf(att *attempt) *pendingCall {
+	step := outbox.StepData{
+		To:      outbox.StateComputing,
+		Tool:    att.call.Tool,
+		Effects: att.ruled.Effects,
+		Targets: att.ruled.Targets,
+		Cleared: att.ruled.Cleared,
+		Amounts: att.ruled.Amounts,
+		Meta:    g.metaOf(att),
+	}
+	if att.ruled.sent.input != "" {
+		att.ruled.sent.attachTo(&step)
+	}
 
 	return &pendingCall{
 		CLI:        att.call.Session,
@@ -111,16 +111,16 @@ func (g *Governor) pendingWithStep(att *attempt, first *outbox.StepData) *pendin
 		Private:    att.ruled.private,
 		Owner:      g.owner,
 		Noisy:      g.noisyTargetsOf(att),
-		Data:       *first,
+		Tier:       att.ruled.tier.String(),
+		Data:       step,
 	}
 }
 
-func (g *Governor) metaOf(att *attempt, description string) wire.CallMeta {
+func (g *Governor) metaOf(att *attempt) wire.CallMeta {
 	call := att.call
 	host, _ := os.Hostname() // the field is optional
 	meta := wire.CallMeta{
-		Description:    description,
-		Record:         settings.RecordDigest,
+		Record:         digestBecause(att.ruled.sent.obstacle),
 		At:             att.line.At,
 		Event:          call.Event,
 		Call:           call.ID,
@@ -147,11 +147,16 @@ func (g *Governor) metaOf(att *attempt, description string) wire.CallMeta {
 }
 
 // denied returns the data of the step for a call that did not run.
-func (p *pendingCall) denied() outbox.StepData {
-	data := p.Data
+func (att *attempt) denied() outbox.StepData {
+	data := att.pending.Data
 	data.Approval = ""
-	data.Meta.Verdict = wire.VerdictDenied
-	data.Meta.Rule = p.Against
+	data.Meta.Rule = att.pending.Against
+
+	// Honest agents meet questions, rejections and limits too, so those must not cost reputation.
+	data.Meta.Verdict = wire.VerdictWithheld
+	if att.ruled.Forbidden {
+		data.Meta.Verdict = wire.VerdictDenied
+	}
 	return data
 }
 
@@ -159,70 +164,38 @@ func (p *pendingCall) denied() outbox.StepData {
 func (p *pendingCall) suspended(reason string) *outbox.StepData {
 	data := p.Data
 	data.To = outbox.StateSuspended
-	data.Task = ""
 	data.Reason = reason
 	return &data
 }
 
-// notEnforced returns the data of the only step of a [pendingCall.forbidden] call. It has the result too.
-func (p *pendingCall) notEnforced(reason string, result *outbox.StepData) *outbox.StepData {
-	data := p.suspended(reason)
-	data.Observation = result.Observation
-	data.Spent = result.Spent
-	data.Meta.Verdict = wire.VerdictNotEnforced
-	data.Meta.Rule = p.Against
-	data.Meta.Result = result.Meta.Result
-	data.Meta.TookMillis = result.Meta.TookMillis
-	data.Meta.Inference = result.Meta.Inference
-	data.Meta.Receipt = result.Meta.Receipt
-	return data
+// ended returns the data of the step that gets the result of a call. Usually that is the call's only step.
+func (p *pendingCall) ended() *outbox.StepData {
+	switch {
+	case p.inLedger():
+		// The step names the call's line in the log, because the call's own proof has no result to compare with.
+		return &outbox.StepData{To: outbox.StateTerminated, Meta: wire.CallMeta{Log: p.Data.Meta.Log, At: p.At}}
+	case p.forbidden():
+		data := p.suspended("a call ran although a rule is against it")
+		data.Meta.Verdict = wire.VerdictNotEnforced
+		data.Meta.Rule = p.Against
+		return data
+	default:
+		return new(p.Data)
+	}
 }
 
-// results returns the steps that record a finished tool call.
-func (p *pendingCall) results(event string, logged *store.LogLine, output recorded) []store.Step {
-	const description = "What a tool call of an agent returned, as its CLI reported it."
-	result := outbox.Transition(outbox.StateValidated, operationOf("return", p.Tool), "read", output, description)
-	result.Observation = new(outbox.ObservedDone)
-	if logged.Result == store.ResultFailed {
-		result.To = outbox.StateFailed
-		result.Reason = "the tool failed"
-		result.Observation = new(outbox.ObservedFailed)
+// withResult returns the step that records a finished tool call.
+func (p *pendingCall) withResult(logged *store.LogLine, output recorded) store.Step {
+	data := p.ended()
+	data.Meta.Result = logged.Result
+	data.Meta.TookMillis = logged.Millis
+	data.Meta.Wasted = logged.Wasted
+	data.Meta.InputChanged = p.Changed
+	data.Meta.Output = output.addTo(data)
+	if output.obstacle != "" {
+		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+digestBecause(output.obstacle), "; ")
 	}
-
-	result.Meta.Event = event
-	result.Meta.Record = output.form
-	result.Meta.Result = logged.Result
-	result.Meta.TookMillis = logged.Millis
-	result.Meta.Wasted = logged.Wasted
-	result.Meta.InputChanged = p.Changed
-
-	if p.forbidden() {
-		only := p.notEnforced("a tool call ran although a rule is against it", result)
-		only.Meta.Output = homefile.Marshal(output)
-		return []store.Step{only.Step()}
-	}
-	return p.stepsWith(result)
-}
-
-// stepsWith returns the steps of a call and its result. A call that was submitted ahead is in the ledger already, and
-// its session ends after the result.
-func (p *pendingCall) stepsWith(result *outbox.StepData) []store.Step {
-	if p.inLedger() {
-		return []store.Step{p.outcome(result), outbox.Closing(nil)}
-	}
-
-	first := p.Data
-	first.Observation = result.Observation
-	return []store.Step{first.Step(), result.Step()}
-}
-
-// outcome returns the step with the result of a call that is in the ledger already. The step names the call's line in
-// the log, because the call's own proof has no result to compare with.
-func (p *pendingCall) outcome(result *outbox.StepData) store.Step {
-	result.Meta.Log = p.Data.Meta.Log
-	result.Meta.At = p.At
-	result.Meta.Answer = p.Data.Meta.Answer
-	return result.Step()
+	return data.Step()
 }
 
 // millis returns the time since the call was judged.
@@ -258,14 +231,11 @@ func (p *pendingCall) ending(refused RefusalFinder) (result, reason string) {
 // unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends
 // the session.
 func (p *pendingCall) unresolved(result, reason string) store.Step {
+	data := p.suspended(reason)
 	if p.inLedger() {
-		closing := outbox.ClosingData(nil)
-		closing.Meta.Result = result
-		return p.outcome(closing)
+		data = p.ended()
 	}
 
-	data := p.suspended(reason)
-	data.Observation = new(outbox.ObservedUnknown)
 	data.Meta.Result = result
 	return data.Step()
 }

@@ -160,6 +160,7 @@ func (g *Governor) judgeMemory(agent, folder string, note *client.Note) RuleDeci
 	call.Input, _ = pci.FromGo(map[string]any{"scope": note.Scope, "text": note.Text}) // no region takes invalid text
 
 	about := g.subjectOf(call)
+	about.isMemory = true
 	about.Earlier = func() ([]condition.EarlierCall, error) {
 		return nil, errors.New("a memory belongs to no conversation")
 	}

@@ -37,7 +37,7 @@ func isRepeat(tx *store.Tx, att *attempt, last store.Answer, decision Decision) 
 	if last.Said != decision.summary() || att.pending.inLedger() || !att.call.mayRepeat() {
 		return false
 	}
-	if att.waits || len(att.refusedSessions) > 0 { // see [attempt.isOnlyPolling]
+	if att.waits || att.refused { // see [attempt.isOnlyPolling]
 		return false
 	}
 	if decision.Verdict == effect.Deny {

@@ -44,15 +44,20 @@ func TestTurn(t *testing.T) {
 	}
 	flush(t, h)
 	proofs := ledger(t, n)
-	want := "open computing!FATE_VIOLATION computing validated computing failed suspended terminated"
+	want := "computing!FATE_VIOLATION computing=done computing=failed suspended terminated"
 	if got := story(proofs); got != want {
 		t.Fatalf("the ledger has\n%s, want\n%s", got, want)
 	}
-	if text := dataOf(t, proofs[1]); strings.Contains(text, "rm -rf") || strings.Contains(text, "/home/ada") || !strings.Contains(text, `"effects":[{"does":"delete"`) {
+	if text := dataOf(t, proofs[0]); strings.Contains(text, "rm -rf") || strings.Contains(text, "/home/ada") || !strings.Contains(text, `"effects":[{"does":"delete"`) {
 		t.Errorf("the denied call is recorded as %s, want its effects and no text", text)
 	}
-	checkBundles(t, n.Document, n.URL, proofs[1], proofs[2])
-	checkDigest(t, h, proofs[2], `{ "command": "go test ./..." }`)
+	for i, want := range []any{nil, nil, "done", "failed", nil} {
+		if got := proofs[i].data["previous"]; got != want {
+			t.Errorf("step %d reports the previous result %v, want %v", i, got, want)
+		}
+	}
+	checkBundles(t, n.Document, n.URL, proofs[0], proofs[1])
+	checkDigest(t, h, proofs[1], `{ "command": "go test ./..." }`)
 
 	records := logged(t, h)
 	if len(records) != 4 {
@@ -64,8 +69,8 @@ func TestTurn(t *testing.T) {
 		proofs   int
 	}{
 		{effect.Deny, "", 1},
-		{effect.Allow, store.ResultDone, 2},
-		{effect.Allow, store.ResultFailed, 2},
+		{effect.Allow, store.ResultDone, 1},
+		{effect.Allow, store.ResultFailed, 1},
 		{effect.Allow, store.ResultUnknown, 1},
 	} {
 		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Folder != "/home/ada/shop" || r.Agent != "claude-code" {
@@ -83,7 +88,7 @@ func TestTurn(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t5", "ls", wentWell))
 	flush(t, h)
 	again := ledger(t, n)[len(proofs):]
-	if got := story(again); got != "open computing validated" || again[0].session == proofs[0].session {
+	if got := story(again); got != "computing=done" || again[0].session == proofs[0].session {
 		t.Errorf("the next turn: %s in %s", got, again[0].session)
 	}
 }
@@ -162,10 +167,10 @@ func TestFullRecords(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", recordedBytesMax)+`"`))
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got := story(proofs); got != "open computing validated computing validated" {
+	if got := story(proofs); got != "computing=done computing=done" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	if s := dataOf(t, proofs[1]); strings.Contains(s, `"command":"make"`) || !strings.Contains(s, `"sha256"`) {
+	if s := dataOf(t, proofs[0]); strings.Contains(s, `"command":"make"`) || !strings.Contains(s, `"sha256"`) {
 		t.Errorf("the call: %s, want the digest of its text", s)
 	}
 
@@ -175,10 +180,10 @@ func TestFullRecords(t *testing.T) {
 	}
 	defer c.Close()
 
-	if texts, err := c.Texts(t.Context(), proofs[1].digest, ""); err != nil || len(texts) != 1 || !strings.Contains(texts[0].Text, `"command":"make"`) {
+	if texts, err := c.Texts(t.Context(), proofs[0].digest, ""); err != nil || len(texts) != 3 || !strings.Contains(fmt.Sprint(texts), `"command":"make"`) {
 		t.Errorf("beside the call are %v, want its text: %v", texts, err)
 	}
-	if s := dataOf(t, proofs[4]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit into a proof") {
+	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit into a proof") {
 		t.Errorf("a result that is too long for a proof: %.200s, want a digest", s)
 	}
 }
@@ -190,6 +195,7 @@ func TestAskInCLI(t *testing.T) {
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
 	n := region(t)
 	h := newHome(t, n.URL)
+	attend(t, h, n, "claude-code")
 	attended := func(event string) string { return strings.Replace(event, unattended, "default", 1) }
 	for _, call := range []string{"t1", "t2"} {
 		if s := tell(t, h, attended(bashBefore("s1", call, askedCommand))); s.decision() != "ask" || !strings.Contains(s.reason(), askedCommand) {
@@ -201,11 +207,11 @@ func TestAskInCLI(t *testing.T) {
 	tell(t, h, stop("s1")) // the user refused t2
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got := story(proofs); got != "open computing validated suspended terminated" {
+	if got := story(proofs); got != "computing=done suspended terminated" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	if proofs[1].data["approval"] != store.ApprovalClick {
-		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[1]), store.ApprovalClick)
+	if proofs[0].data["approval"] != store.ApprovalClick {
+		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), store.ApprovalClick)
 	}
 
 	records := logged(t, h)
@@ -235,10 +241,10 @@ func TestObserve(t *testing.T) {
 
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got := story(proofs); got != "open suspended suspended computing validated" { //nolint:dupword // a list of steps
+	if got := story(proofs); got != "suspended suspended computing=done" { //nolint:dupword // a list of steps
 		t.Errorf("the ledger has %s, want no refusal, since all calls ran", got)
 	}
-	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"verdict":"not enforced"`) || !strings.Contains(s, `"result":"done"`) {
+	if s := dataOf(t, proofs[0]); !strings.Contains(s, `"verdict":"not enforced"`) || !strings.Contains(s, `"result":"done"`) {
 		t.Errorf("the first call is recorded as %s", s)
 	}
 }
@@ -253,14 +259,14 @@ func TestChangedInput(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t1", "touch a.txt", wentWell))
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got := story(proofs); got != "open computing validated" {
+	if got := story(proofs); got != "computing=done" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	checkDigest(t, h, proofs[1], `{"command":"touch a.txt"}`)
+	checkDigest(t, h, proofs[0], `{"command":"touch a.txt"}`)
 	if r := logged(t, h)[0]; !strings.Contains(string(r.Ran), "touch a.txt") || r.Command != "ls" {
 		t.Errorf("the log has %+v, want both commands", r)
 	}
-	if s := dataOf(t, proofs[2]); !strings.Contains(s, `"input_changed":true`) {
+	if s := dataOf(t, proofs[0]); !strings.Contains(s, `"input_changed":true`) {
 		t.Errorf("the result does not say that the input changed: %s", s)
 	}
 
@@ -268,7 +274,7 @@ func TestChangedInput(t *testing.T) {
 	tell(t, h, bashBefore("s1", "t2", "ls"))
 	tell(t, h, bashAfter("s1", "t2", deniedCommand, wentWell))
 	flush(t, h)
-	if got := story(ledger(t, n)); got != "open computing validated suspended" {
+	if got := story(ledger(t, n)); got != "computing=done suspended" {
 		t.Errorf("after a harmful change the ledger has %s", got)
 	}
 }
@@ -368,23 +374,6 @@ func TestOnlyReads(t *testing.T) {
 	a := h.afterFault(t.Context(), h.newAttempt(e, time.Now()), fault)
 	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free some space") || strings.Contains(a.Warning, "observe") {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
-	}
-}
-
-func TestOnlyKnownReadsAreSignedAsReads(t *testing.T) {
-	h := newHome(t)
-	for event, want := range map[string]string{
-		bashBefore("s", "t", "ls"):                                                          "read",
-		bashBefore("s", "t", "kubectl get pods"):                                            "read",
-		bashBefore("s", "t", "gh pr merge 1"):                                               "write",
-		bashBefore("s", "t", "cat a; frob"):                                                 "execute",
-		bashBefore("s", "t", "curl -d a=1 localhost:3000/x"):                                "execute",
-		eventOf("PreToolUse", "s", "mcp__bank__frobnicate", "t", `"tool_input":{"id":"7"}`): "execute",
-	} {
-		e := eventFor(t, event)
-		if got := h.newAttempt(e, time.Now()).pending.Data.OperationType; got != want {
-			t.Errorf("%s is signed as %q, want %q", event, got, want)
-		}
 	}
 }
 

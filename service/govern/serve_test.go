@@ -57,7 +57,7 @@ func TestService(t *testing.T) {
 		t.Fatal(err)
 	}
 	check.Eventually(t, check.Patience, "the second record to be submitted", func() bool { return waiting(t, h) == 0 })
-	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
+	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
 		t.Errorf("the ledger has %s", got)
 	}
 }

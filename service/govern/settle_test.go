@@ -58,7 +58,7 @@ var refusals = []refusal{
 	{code: pci.RejectRoleViolation, alone: waitsAndDeny}, // unknown, revoked, or with another key
 	{code: pci.RejectInternalError, alone: waitsAndRuns},
 	{code: pci.RejectRateLimited, alone: waitsAndRuns},
-	{code: pci.RejectRateLimited, reasons: "breaker quota shared-quota invitation-quota", alone: waitsAndRuns},
+	{code: pci.RejectRateLimited, reasons: "analysis-stale quota shared-quota invitation-quota", alone: waitsAndRuns},
 	{code: pci.RejectStateMismatch, reasons: "session-unknown state-hash-not-a-tip", alone: waitsAndDeny},
 
 	{
@@ -69,14 +69,14 @@ var refusals = []refusal{
 	},
 	{code: pci.RejectStateMismatch, reasons: "session-exists", entry: true, alone: isRecorded},
 	{code: pci.RejectIhsanBelowMin, reasons: "ihsan-below-min", entry: true, alone: isRecorded},
-	{code: pci.RejectSNRBelowMin, reasons: "snr-below-min snr-above-pass-rate", entry: true, alone: isRecorded},
+	{code: pci.RejectSNRBelowMin, reasons: "snr-below-min", entry: true, alone: isRecorded},
 	{
 		code:    pci.RejectRoleViolation,
 		reasons: "agents-only agent-type-differs agent-not-of-session",
 		entry:   true,
 		alone:   isRecorded,
 	},
-	{code: pci.RejectBudgetExceeded, reasons: "budget-none budget-exceeded unlicensed", entry: true, alone: isRecorded},
+	{code: pci.RejectBudgetExceeded, reasons: "tier-fixed budget-exceeded unlicensed", entry: true, alone: isRecorded},
 	{
 		code:    pci.RejectInvariantFailed,
 		reasons: "step-not-allowed recovery-needs-reason too-many-tips too-many-lasting-records",
@@ -85,7 +85,7 @@ var refusals = []refusal{
 	},
 	{
 		code:    pci.RejectFateViolation,
-		reasons: "fate-below-min effects-missing effects-not-judged intent-is-a-digest",
+		reasons: "fate-below-min effects-not-judged",
 		entry:   true,
 		alone:   isRecorded,
 	},
@@ -255,7 +255,7 @@ func (p *refuser) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", client.MediaNDJSON)
 	for line := range bytes.Lines(body) {
 		// The node itself refuses the steps that build on a refused one.
-		if (p.everything && bytes.Contains(line, []byte("session.open"))) || (!p.everything && bytes.Contains(line, []byte("ask_model"))) {
+		if (p.everything && bytes.Contains(line, []byte(`"region":`))) || bytes.Contains(line, []byte(`"tool":"model"`)) {
 			json.NewEncoder(w).Encode(p.receipt(line))
 		} else {
 			w.Write((&meddler{t: p.t, node: p.node}).forward([][]byte{line}))

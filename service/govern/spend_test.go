@@ -30,7 +30,7 @@ func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount
 func setLimits(t *testing.T, h *Governor, limits budget.Limits) *Governor {
 	t.Helper()
 	p := settings.DefaultPolicy()
-	p.Region, p.Spending = "eu", limits
+	p.Region, p.Budget.Limits = "eu", limits
 	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
 	h.outbox.Served.Store(true)
 	return h
@@ -235,7 +235,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 	}
 
 	limits := tokensADay(1000)
-	n := region(t, func(d *federation.Document) { d.Constitution.Spending = limits })
+	n := region(t, func(d *federation.Document) { d.Constitution.Budget.Limits = limits })
 	one, two := newHome(t, n.URL), newHome(t, n.URL)
 	succeed(t, two.Configure(func(c *settings.Config) { c.Name = "ada-desktop" }))
 	c := one.Connect(client.Config{})
@@ -249,7 +249,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 		flush(t, h)
 	}
 
-	if got, want := story(ledger(t, n)), "open computing validated suspended open computing validated suspended"; got != want {
+	if got, want := story(ledger(t, n)), "computing=done suspended computing=done suspended"; got != want {
 		t.Errorf("the ledger has %q, want %q", got, want)
 	}
 

@@ -54,15 +54,27 @@ func (g *Governor) end(ctx context.Context, session Session) error {
 			return err
 		}
 	}
+	return g.closeTurn(ctx, session)
+}
 
+// NextTurn begins a new turn with a new budget, after a person's prompt. An agent CLI does not report the end of a turn
+// that was interrupted. Unlike [Governor.End], it leaves running calls alone.
+func (g *Governor) NextTurn(ctx context.Context, session Session) error {
+	event := &Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
+	return g.report(ctx, event, func(ctx context.Context, current *Governor) error {
+		return current.closeTurn(ctx, session)
+	})
+}
+
+func (g *Governor) closeTurn(ctx context.Context, session Session) error {
 	project := settings.ProjectOf(session.Folder)
 	err := g.Store.Update(ctx, func(tx *store.Tx) error {
 		turn := tx.Turn(session.ID)
-		if turn.IsEmpty() {
+		if turn.IsEmpty() && turn.Allowed == 0 {
 			return nil
 		}
 		tx.PutMemo(&store.Memo{Project: project, At: store.TimeText(time.Now()), Denials: turn.Denials})
-		return g.Outbox().EndTurn(tx, turn, g.AgentID(session.Agent))
+		return g.Outbox().EndTurn(tx, turn)
 	})
 	if err != nil {
 		return err

@@ -12,11 +12,11 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/approval"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
-	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/store"
 )
 
@@ -58,7 +58,7 @@ func (g *Governor) findFirstIntegration(tx *store.Tx, att *attempt) *pendingCall
 // unjudged returns just enough of an attempt for [Governor.findFirstIntegration].
 func (g *Governor) unjudged(call *Call) *attempt {
 	att := &attempt{call: call, ruled: &RuleDecision{}, line: &store.LogLine{}}
-	att.pending = g.pendingWithStep(att, &outbox.StepData{})
+	att.pending = g.pendingOf(att)
 	return att
 }
 
@@ -94,7 +94,7 @@ func (p *pendingCall) isOpenTo(call *Call) bool {
 // gist returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
 // only the command or the patch, under other names, and Claude Code adds a default.
 func (g *Governor) gist(tool string, input pci.Value) string {
-	arguments := calltext.Arguments(input)
+	arguments := analysis.Arguments(input)
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
 		return g.Keyed("command", command)
 	}

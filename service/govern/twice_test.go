@@ -84,7 +84,9 @@ func TestTwoIntegrations(t *testing.T) {
 		const note, refund = `mcp__shop__note {"amount":500}:allow:done`, `mcp__shop__refund {"amount":500}:ask:`
 		wantRecords(t, h, 0, note, note, refund, refund+"done", refund)
 		proofs, _ := ledgerFrom(t, n, from)
-		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool { return p.to != outbox.StateValidated || p.name != pci.Success.String() }); len(ran) != 3 {
+		if ran := slices.DeleteFunc(proofs, func(p recordedProof) bool {
+			return p.meta("result") != store.ResultDone || p.name != pci.Success.String()
+		}); len(ran) != 3 {
 			t.Errorf("%s: the ledger has %d results, want 3", integration, len(ran))
 		}
 	}

@@ -203,7 +203,7 @@ func (g *Governor) howToGoOn(att *attempt) string {
 // isOnlyPolling reports whether a waiting attempt needs no record, because its request is in the region or on its way.
 func (att *attempt) isOnlyPolling(tx *store.Tx) bool {
 	switch {
-	case len(att.refusedSessions) > 0:
+	case att.refused:
 		// The ledger names this attempt already, so the log must have it.
 		return false
 	case att.known.State != "" || att.note.Queued:
@@ -225,7 +225,7 @@ func (att *attempt) requestItem(tx *store.Tx) *store.Item {
 	_, asker, _ := strings.Cut(att.request.AgentID, ".")
 	tx.PutAnswer(att.askerKey, store.Answer{Said: asker})
 
-	item := att.pending.item(store.ItemDenied, att.request.Step(att.pending.denied()))
+	item := att.pending.item(store.ItemDenied, att.request.Step(att.denied()))
 	item.Request = call
 	return item
 }

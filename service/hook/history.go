@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
@@ -44,9 +45,10 @@ type History struct {
 
 	starts map[string]bool // folders in which sessions began
 
-	mu     sync.Mutex
-	seen   map[[16]byte]bool // digests of the calls' ids
-	report Report
+	mu         sync.Mutex
+	seen       map[[16]byte]bool // digests of the calls' ids
+	report     Report
+	violations []int64 // minutes of the calls that a deny rule forbids
 }
 
 // Report is what the guard would have done. Credentials in it are masked.
@@ -57,6 +59,13 @@ type Report struct {
 	Denied      int `json:"denied"`
 	Unseen      int `json:"unseen"`        // calls that never reach the hook; they count as allowed
 	Skipped     int `json:"skipped_lines"` // too long or broken
+
+	// These are not part of Asked and Denied. For the breaker, all transcripts count as those of one agent.
+	LongestTurn      int64   `json:"longest_turn"` // calls between two prompts
+	BudgetTrips      int     `json:"budget_trips"` // turns with more calls than their budget
+	BreakerTrips     int     `json:"breaker_trips"`
+	LowestReputation float64 `json:"lowest_reputation"`
+
 	// Missing counts the calls in each folder that does not exist. They were judged without files.
 	Missing       map[string]int `json:"missing_folders"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
@@ -108,6 +117,7 @@ func Transcripts(paths []string) (files []string, err error) {
 // Replay judges the calls in the files. A call that is in several files counts once.
 func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	h.starts = map[string]bool{}
+	h.violations = nil
 	h.seen = map[[16]byte]bool{}
 	h.report = Report{Missing: map[string]int{}, Rules: []*RuleCount{}}
 
@@ -146,11 +156,53 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	}
 	readers.Wait()
 
+	h.replayBreaker()
 	slices.SortFunc(h.report.Interruptions, latestFirst)
 	slices.SortFunc(h.report.Rules, func(a, b *RuleCount) int {
 		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Rule, b.Rule))
 	})
 	return &h.report, failed
+}
+
+// replayBreaker computes the reputation as the region would.
+func (h *History) replayBreaker() {
+	breaker := h.Judge.Breaker()
+	conduct := reputation.Clean()
+	h.report.LowestReputation = conduct.Reputation
+
+	slices.Sort(h.violations)
+	wasOpen := false
+	for i, violation := range h.violations {
+		conduct.Penalize(violation, breaker)
+
+		// The reputation keeps falling for some minutes after a violation, because it is a moving average.
+		next := violation + 1 + reputation.RestoreMinutes
+		if i+1 < len(h.violations) {
+			next = min(next, h.violations[i+1])
+		}
+		for minute := violation; minute <= next; minute++ {
+			status := conduct.At(minute, breaker)
+			h.report.LowestReputation = min(h.report.LowestReputation, status.Reputation)
+			if status.Open && !wasOpen {
+				h.report.BreakerTrips++
+			}
+			wasOpen = status.Open
+		}
+	}
+}
+
+// countConduct notes what a judged call means for the budget of its turn, and for the reputation.
+func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	h.report.LongestTurn = max(h.report.LongestTurn, turnCalls)
+	if turnCalls == h.Judge.TurnBudget()+1 {
+		h.report.BudgetTrips++
+	}
+	if forbidden && !at.IsZero() {
+		h.violations = append(h.violations, at.Unix()/60)
+	}
 }
 
 // count counts a call, unless it was counted before. It reports whether the hook would judge the call.
@@ -185,6 +237,8 @@ type pastSession struct {
 	earlier []condition.EarlierCall
 	origins *govern.Origins
 	running []runningCall
+
+	turnCalls int64 // since the last prompt
 }
 
 type runningCall struct {
@@ -194,6 +248,7 @@ type runningCall struct {
 
 func (s *pastSession) read(text pastText) {
 	if text.prompt != "" {
+		s.turnCalls = 0
 		s.origins.Prompt(text.prompt)
 		return
 	}
@@ -220,6 +275,7 @@ func (h *History) judge(file string, past *pastCall, session *pastSession) {
 	call := &govern.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
 	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, m.Now))
 	if !past.unseen {
+		session.turnCalls++
 		session.running = append(session.running, runningCall{call, m})
 		session.running = session.running[max(len(session.running)-runningMax, 0):]
 	}
@@ -232,6 +288,8 @@ func (h *History) judge(file string, past *pastCall, session *pastSession) {
 	if err == nil {
 		v = h.Judge.JudgeCall(call, m)
 	}
+
+	h.countConduct(session.turnCalls, v.Forbidden, m.Now)
 	if v.Verdict != effect.Allow {
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},

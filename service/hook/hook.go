@@ -8,6 +8,7 @@ package hook
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -112,6 +113,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		err = o.Governor.After(ctx, call, resultOf(event, reply))
 	case event.Kind == agentcli.Prompt:
 		err = o.Governor.Prompt(ctx, session, event.Prompt)
+		err = cmp.Or(err, o.Governor.NextTurn(ctx, session))
 	case event.Kind == agentcli.SessionBegin:
 		reply.Context, reply.Warning, err = o.Governor.Begin(ctx, session)
 	default:
@@ -144,6 +146,7 @@ func CallOf(e *agentcli.Event) *govern.Call {
 		Input:        e.Input,
 		Folder:       e.Directory,
 		CanAsk:       e.Kind == agentcli.BeforeTool && e.CanAsk(),
+		PerTurn:      true,
 		Event:        e.Name,
 		Subagent:     e.Subagent,
 		SubagentType: e.SubagentType,

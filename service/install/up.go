@@ -62,6 +62,8 @@ type UpResult struct {
 	Advice   []string `json:"advice"`
 	Memory   bool     `json:"memory,omitempty"` // this run has given the agent CLIs the memory tools
 
+	Sends string `json:"sends"` // which inputs of calls the region gets
+
 	Keep    string `json:"keep,omitempty"` // the days that count, which may be more than the setting
 	Archive string `json:"archive,omitempty"`
 
@@ -119,7 +121,9 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		return nil, err
 	}
 
-	steps := []func(context.Context) error{run.makeFolder, run.repairAndOpen, run.prepareRegion, run.startService}
+	steps := []func(context.Context) error{
+		run.makeFolder, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
+	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -362,7 +366,7 @@ func (u *upRun) setRetention() (changed bool, err error) {
 }
 
 // bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
-// Without an approver, nobody has the operator's key.
+// Without an approver, nobody keeps the operator's key; see [fileSetupKey].
 func (h Config) bootstrapRegion() error {
 	// The region is open, because only this user can reach it.
 	f, err := bootstrap.Open(userdir.LocalRegion, bootstrap.Shape{Voters: 1}, userdir.LocalRegion)
@@ -378,7 +382,7 @@ func (h Config) bootstrapRegion() error {
 	}
 
 	next := h.Dir.Path(userdir.Region + ".new")
-	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstHome(next))
+	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstHome(next), keepSetupKey(f, next))
 	if err == nil {
 		err = os.Rename(next, h.Dir.Path(userdir.Region))
 	}
@@ -474,6 +478,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		Protected: u.governor.Protected(),
 		Changed:   u.changed,
 		Memory:    u.Memory,
+		Sends:     sentInputs(u.governor),
 		Keep:      u.governor.Config.Keep,
 		Archive:   u.governor.Config.Archive,
 	}
@@ -507,6 +512,21 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		u.raiseKeep(ctx, r)
 	}
 	return r, nil
+}
+
+// sentInputs says in a few words which inputs of calls the region gets.
+func sentInputs(governor *govern.Governor) string {
+	policy, _ := governor.PolicyOrDefault() // `bizra status` reports the error
+	switch {
+	case policy.SendsInput:
+		return "all calls"
+	case len(policy.Disclose) == 0:
+		return "declared dry runs"
+	case slices.EqualFunc(policy.Disclose, settings.DefaultPolicy().Disclose, settings.SameMatch):
+		return "payments and declared dry runs"
+	default:
+		return "calls that the constitution's disclose selects, and declared dry runs"
+	}
 }
 
 // raiseKeep puts the days that the node really keeps into the result, if they are more than the setting.

@@ -21,7 +21,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/sdk/go/shell"
 	"github.com/bizra/bizra/service/attach"
 	"github.com/bizra/bizra/service/govern"
 )
@@ -200,8 +199,6 @@ func (s *server) handle(ctx context.Context, req *request) {
 		s.deny(req, "bizra cannot read this request: %v", req.fault)
 	case req.op == "mask":
 		s.answers = append(s.answers, answer{ID: req.id, Decision: "masked", Text: secret.Mask(req.text)})
-	case req.op == "effects":
-		s.derive(req)
 	case s.running >= runningMax || s.runningBytes+req.size > heldBytesMax:
 		s.deny(req, "%d calls with %d bytes have begun and not finished, which is the limit: "+
 			"send finish for each call that ran", s.running, s.runningBytes)
@@ -215,24 +212,6 @@ func (s *server) handle(ctx context.Context, req *request) {
 
 func (s *server) deny(r *request, format string, args ...any) {
 	s.answers = append(s.answers, answer{ID: r.id, Decision: "deny", Reason: fmt.Sprintf(format, args...)})
-}
-
-// derive answers with the effects of a command, for a client that signs its own proofs. It records nothing.
-func (s *server) derive(r *request) {
-	var effects []effect.Effect
-	var err error
-	examine := func() { effects, err = shell.EffectsIn(r.call.Folder, r.call.Tool, r.call.Input, r.labels) }
-
-	s.start(s.judging, r.size, nil, examine, func() {
-		switch {
-		case err != nil:
-			s.deny(r, "bizra cannot derive the effects: %v", err)
-		case effects == nil:
-			s.answers = append(s.answers, answer{ID: r.id, Decision: "unknown"})
-		default:
-			s.answers = append(s.answers, answer{ID: r.id, Decision: "derived", Effects: effects})
-		}
-	})
 }
 
 // start runs work in a goroutine, after some earlier requests. Then the goroutine of serve calls then, and closes the

@@ -28,7 +28,6 @@ type request struct {
 	op     string
 	text   string // to mask
 	prompt string
-	labels map[string][]string // of the constitution, for the op effects
 	call   govern.Call
 	result govern.Result
 	size   int
@@ -70,11 +69,6 @@ func (r *request) validate() error {
 			return errors.New("a field is missing: mask needs id and text")
 		}
 		return nil
-	case "effects":
-		if r.id == nil || !filepath.IsAbs(r.call.Folder) {
-			return errors.New("a field is missing: effects needs id, and folder as an absolute path")
-		}
-		return nil
 	case "begin":
 		complete = complete && r.call.ID != "" && r.id != nil && r.call.Tool != ""
 	case "finish":
@@ -83,7 +77,7 @@ func (r *request) validate() error {
 		complete = complete && r.prompt != ""
 	case "end":
 	default:
-		return fmt.Errorf("op is %.40q: it must be prompt, begin, finish, end, mask or effects", r.op)
+		return fmt.Errorf("op is %.40q: it must be prompt, begin, finish, end or mask", r.op)
 	}
 
 	if !complete {
@@ -147,8 +141,6 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		err = json.Unmarshal(value, &r.call.Defaults)
 	case "rejected":
 		err = json.Unmarshal(value, &r.call.Rejected)
-	case "labels":
-		err = json.Unmarshal(value, &r.labels)
 	case "declared":
 		// The decoder would accept repeated names.
 		if _, err := pci.Parse(value, pci.Limits{}); err != nil {

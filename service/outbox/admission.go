@@ -45,6 +45,8 @@ type admission struct {
 	// registration and its key.
 	Terms string `json:"terms,omitempty"`
 
+	Attended bool `json:"attended,omitempty"` // the region checks each click, so this needs no seal
+
 	Who  *effect.Who `json:"who,omitempty"`
 	Seal string      `json:"seal,omitempty"` // of Who; see [Outbox.seal]
 }
@@ -152,6 +154,7 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	}
 
 	if err == nil {
+		known.Attended = registered.Attended
 		known.Who = whoOf(agentID, public, &registered)
 		known.Seal = o.seal(agentID, known.Who)
 	}
@@ -223,6 +226,8 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (client.A
 	if err != nil {
 		return client.Agent{}, err
 	}
+
+	o.noteBreaker(agentID, &record.Conduct.AgentStatus)
 	return record.Agent, nil
 }
 

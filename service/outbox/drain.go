@@ -32,8 +32,7 @@ const (
 
 const (
 	attemptTimeout = 10 * time.Second
-	stepsPerItem   = 4 // at most: the opening of its session, a step that leads to it, a call and a result
-	roundItemsMax  = client.BatchLinesMax / stepsPerItem
+	roundItemsMax  = client.BatchLinesMax
 	hookItemsMax   = 8 // in a round of a hook, which has little time
 	roundBytesMax  = 1 << 20
 )
@@ -67,6 +66,7 @@ type submitter struct {
 	force    bool             // ignore the pauses of earlier attempts
 	itemsMax int              // in a round
 	done     int              // number of items submitted
+	hadTexts bool             // one of them had an attachment
 
 	origin string                   // of the store that the queues belong to; "" if their items are in none
 	queues map[string]*sessionQueue // sessions with waiting items
@@ -259,7 +259,7 @@ func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessi
 		}
 
 		items++
-		size += tx.ReadSteps(item)
+		size += tx.ReadStep(item)
 		item.Proofs = queue.Begun[item.Seq]
 		queue.items = append(queue.items, &work{Item: item})
 	}
@@ -365,7 +365,7 @@ func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answere
 	for i, queue := range queues {
 		// A service may have left more envelopes than a hook has time for.
 		links := queue.chain.Pending()
-		counts[i] = min(len(links), sub.itemsMax*stepsPerItem)
+		counts[i] = min(len(links), sub.itemsMax)
 		for _, link := range links[:counts[i]] {
 			envelopes = append(envelopes, link.Submission)
 		}
@@ -409,6 +409,11 @@ func (sub *submitter) submit(ctx context.Context, item *work) error {
 	}
 	if item.Problem != "" {
 		return fmt.Errorf("%w: %s", errRejected, item.Problem)
+	}
+
+	// A refused step has opened no session.
+	if queue.chain.Tip().Head == "" {
+		return nil
 	}
 
 	// The item with the call's result continues from this tip. Without it, that item asks the region.

@@ -63,7 +63,7 @@ func (o *Outbox) endTurns(tx *store.Tx) error {
 		if turn.Agent == "" || turn.IsEmpty() {
 			continue
 		}
-		if err := o.EndTurn(tx, &turn, turn.Agent); err != nil && !errors.Is(err, ErrFull) {
+		if err := o.EndTurn(tx, &turn); err != nil && !errors.Is(err, ErrFull) {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
@@ -76,43 +77,86 @@ func (o *Outbox) Add(tx *store.Tx, turn *store.Turn, item *store.Item) error {
 	}
 
 	if item.Session == "" {
-		// Only the agent that opened a session may continue it.
-		if turn.Agent != "" && turn.Agent != item.Agent {
-			turn.Number++
+		if err := o.place(tx, turn, item); err != nil {
+			return err
 		}
-		turn.Agent = item.Agent
-		item.Session = o.SessionOf(turn)
+	}
+	if item.Step.Spent != nil {
+		item.Spent = *item.Step.Spent
 	}
 
-	for _, step := range item.Steps {
-		if step.Spent != nil {
-			item.Spent = item.Spent.Plus(*step.Spent)
-		}
-	}
 	turn.Spent = turn.Spent.Plus(item.Spent)
 	tx.PutTurn(turn)
+	return addItem(tx, item)
+}
 
+// place gives an item the session of its turn. It replaces a session whose budget is full, because the item's call has
+// run and must be recorded.
+func (o *Outbox) place(tx *store.Tx, turn *store.Turn, item *store.Item) error {
+	tier, named := budget.ParseTier(item.Tier)
+	if !named {
+		tier = budget.DefaultTier
+	}
+
+	isCall := item.Step.To == StateComputing && item.Kind != store.ItemDenied
+	isFull := isCall && turn.Ledger.Calls >= min(turn.Ledger.Tier, tier).Calls()
+	if isFull {
+		if err := addItem(tx, closingItem(turn.Agent, o.SessionOf(turn), nil)); err != nil {
+			return err
+		}
+	}
+
+	// Only the agent that opened a session may continue it.
+	if isFull || (turn.Agent != "" && turn.Agent != item.Agent) {
+		turn.Number++
+		turn.Ledger = store.LedgerSession{}
+	}
+	turn.Agent = item.Agent
+	item.Session = o.SessionOf(turn)
+
+	if !turn.Ledger.Open && !expectsDenial(item) {
+		turn.Ledger = store.LedgerSession{Open: true, Tier: tier}
+	}
+	if isCall {
+		turn.Ledger.Calls++
+	}
+	return nil
+}
+
+// expectsDenial reports whether an item is submitted for the region to deny it. Its step opens no session.
+func expectsDenial(item *store.Item) bool {
+	return item.Kind == store.ItemDenied && item.Step.To == StateComputing
+}
+
+func addItem(tx *store.Tx, item *store.Item) error {
 	item.Version = store.ItemVersion
 	item.At = store.TimeText(time.Now())
 	item.Serial = tx.NextSerial(item.Agent)
 	if err := tx.AddItem(item); err != nil {
 		// The record is too long, but its call may have run.
-		item.Steps = []store.Step{standIn(item)}
+		item.Step = standIn(item)
 		return tx.AddItem(item)
 	}
 	return nil
 }
 
-// EndTurn adds the item that ends a turn and its session in the ledger. The error may match [ErrFull].
-func (o *Outbox) EndTurn(tx *store.Tx, turn *store.Turn, agentID string) error {
+func closingItem(agentID, session string, turn *store.Turn) *store.Item {
+	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: Closing(turn)}
+}
+
+// EndTurn ends a turn, and its session in the ledger if it has one. The error may match [ErrFull].
+func (o *Outbox) EndTurn(tx *store.Tx, turn *store.Turn) error {
 	turn.Over = true
-	return o.Add(tx, turn, &store.Item{Kind: store.ItemStop, Agent: agentID, Steps: []store.Step{Closing(turn)}})
+	if !turn.Ledger.Open {
+		tx.PutTurn(turn)
+		return nil
+	}
+	return o.Add(tx, turn, closingItem(turn.Agent, o.SessionOf(turn), turn))
 }
 
 // CloseSession adds an item that ends a session of [Outbox.SubmitStep]. The error may match [ErrFull].
 func (o *Outbox) CloseSession(tx *store.Tx, turn *store.Turn, agentID, session string) error {
-	steps := []store.Step{Closing(nil)}
-	return o.Add(tx, turn, &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Steps: steps})
+	return o.Add(tx, turn, closingItem(agentID, session, nil))
 }
 
 // Len returns the number of items that wait.
@@ -173,7 +217,7 @@ func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step s
 	sub := o.newSubmitter(true)
 	defer sub.region.Close()
 
-	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Steps: []store.Step{step}}
+	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Step: step}
 	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
 		return store.Proof{}, err
 	}
@@ -181,7 +225,7 @@ func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step s
 }
 
 // Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first
-// record does that, but the region may have begun a new ledger since.
+// record does that, but not if it is denied, and the region may have begun a new ledger since.
 func (o *Outbox) Introduce(ctx context.Context, agentID string) error {
 	region := o.Connect()
 	defer region.Close()

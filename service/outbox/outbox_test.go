@@ -34,7 +34,7 @@ func TestPause(t *testing.T) {
 	o := newOutbox(t)
 	sub := o.newSubmitter(false)
 	defer sub.region.Close()
-	succeed(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.EndTurn(tx, tx.Turn("s"), "a.b") }))
+	succeed(t, o.store.Update(t.Context(), func(tx *store.Tx) error { return o.CloseSession(tx, tx.Turn("s"), "a.b", "s") }))
 
 	began := time.Now()
 	succeed(t, o.SubmitNow(t.Context()))

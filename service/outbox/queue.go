@@ -1,20 +1,21 @@
 package outbox
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"time"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/store"
@@ -29,17 +30,19 @@ type sessionQueue struct {
 	items []*work
 	who   *effect.Who // the agent as rules see it; nil if that is not known
 	terms string      // see [admission.Terms]; from before the envelopes were sent
+
+	unattended bool // the region has said that it takes no click from the agent
 }
 
 // chainState is what the store keeps of a queue.
 type chainState struct {
 	Tip      client.Tip               `json:"tip"`
-	Renamed  string                   `json:"renamed,omitempty"`   // session that continues this one
-	Outdated bool                     `json:"outdated,omitempty"`  // tip and policy must be read from the region
-	ClaimMax float64                  `json:"claim_max,omitempty"` // snr_score that the agent may claim; 0 if unknown
-	Begun    map[uint64][]store.Proof `json:"begun,omitempty"`     // results of the first steps of unfinished items
-	Signed   []signedStep             `json:"signed,omitempty"`    // envelopes that may have been sent
-	Signer   string                   `json:"signer,omitempty"`    // identifies the key that signed them
+	Renamed  string                   `json:"renamed,omitempty"`  // session that continues this one
+	Outdated bool                     `json:"outdated,omitempty"` // tip and policy must be read from the region
+	Endings  map[string]ending        `json:"endings,omitempty"`  // of the calls that are or may become the tip
+	Begun    map[uint64][]store.Proof `json:"begun,omitempty"`    // refusals of items that wait for a stand-in
+	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
+	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
 
 	Tries    int      `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
 	Replaced []uint64 `json:"replaced,omitempty"` // items that get a stand-in
@@ -62,14 +65,9 @@ type signedStep struct {
 
 // stepID says what an envelope is for.
 type stepID struct {
-	Seq  uint64 `json:"seq"`
-	Step int    `json:"step"` // index in the item's steps, or one of the constants below
+	Seq     uint64 `json:"seq"`
+	StandIn bool   `json:"stand_in,omitempty"` // see [standIn]
 }
-
-const (
-	stepBefore  = -1 // only prepares the session for a step, as its opening does
-	stepStandIn = -2 // see [standIn]
-)
 
 func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
 
@@ -78,11 +76,6 @@ func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Publi
 func (queue *sessionQueue) rename(prefix string) {
 	queue.Renamed = prefix + store.NewID()
 	queue.chain.Reset(client.Tip{})
-}
-
-// mayNotClaim reports whether the agent's conduct does not allow the snr_score in its proofs. That passes with time.
-func (queue *sessionQueue) mayNotClaim() bool {
-	return queue.ClaimMax > 0 && queue.ClaimMax < client.SNRScoreDefault
 }
 
 // name returns the id of the session in the ledger.
@@ -133,6 +126,10 @@ func (queue *sessionQueue) save(tx *store.Tx) {
 		return
 	}
 
+	if len(queue.chain.Pending()) == 0 {
+		maps.DeleteFunc(queue.Endings, func(head string, _ ending) bool { return head != queue.Tip.Head })
+	}
+
 	queue.Signed = nil
 	for _, link := range queue.chain.Pending() {
 		queue.Signed = append(queue.Signed, signedStep{link.ID, link.Submission})
@@ -171,9 +168,7 @@ func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) er
 				return err
 			}
 		}
-		if err := sub.awaitClaim(ctx, queue); err != nil {
-			return err
-		}
+		sub.readAgent(ctx, queue)
 	}
 	return nil
 }
@@ -200,30 +195,19 @@ func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 	return nil
 }
 
-// awaitClaim delays an agent until its record allows the snr_score in its proofs. The region refuses a higher claim,
-// and a lower one does not pass FATE. Either refusal would make the record worse.
-func (sub *submitter) awaitClaim(ctx context.Context, queue *sessionQueue) error {
-	if !queue.mayNotClaim() {
-		return nil
+// readAgent prepares for the two kinds of items that depend on the agent's registration.
+func (sub *submitter) readAgent(ctx context.Context, queue *sessionQueue) {
+	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
+	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
+		_ = sub.Introduce(ctx, queue.agent) // the item's own step meets the same error
 	}
 
-	agent, err := sub.region.Agent(ctx, queue.agent)
-	if errors.Is(err, client.ErrNotFound) || lacksToken(err) { // only a receipt can tell the limit
-		queue.ClaimMax = 0
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if most := agent.ClaimAt(time.Now()); most < client.SNRScoreDefault {
-		why := fmt.Errorf("agent %s may claim an snr_score of %.4f at most, and proofs claim %v: "+
-			"the limit rises every minute", queue.agent, most, client.SNRScoreDefault)
-		sub.pause(queue.agent, why, pauseRefused)
-		return nil
-	}
+	// The click may be from before a move to this region.
+	queue.unattended = slices.ContainsFunc(queue.items, (*work).claimsClick) && sub.isUnattended(ctx, queue.agent)
+}
 
-	queue.ClaimMax = 0 // until the next receipt
-	return nil
+func (item *work) claimsClick() bool {
+	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"click"`))
 }
 
 // errNoRoom indicates that the rest of a queue's steps must wait for the next round.
@@ -253,11 +237,7 @@ func (sub *submitter) sign(queue *sessionQueue) {
 		queue.rename(queue.session + ".")
 	}
 
-	// A result must follow its call, so an item whose first step is in the ledger comes first.
-	items := slices.Clone(queue.items)
-	slices.SortStableFunc(items, func(a, b *work) int { return len(b.Proofs) - len(a.Proofs) })
-
-	for _, item := range items {
+	for _, item := range queue.items {
 		if err := sub.signItem(queue, item, key); err != nil {
 			sub.signingFailed(queue, item, err)
 			return
@@ -268,66 +248,41 @@ func (sub *submitter) sign(queue *sessionQueue) {
 func (sub *submitter) signingFailed(queue *sessionQueue, item *work, err error) {
 	switch {
 	case len(queue.chain.Pending()) > 0:
-		// If the item is at fault, a later round replaces it, when none of its steps is in flight.
+		// If the item is at fault, a later round replaces it, when no step is in flight.
 	case slices.Contains(queue.Replaced, item.Seq):
-		sub.escalate(queue, item, err, false)
+		sub.escalate(queue, err, false)
 	default:
 		sub.replace(queue, item, err)
 	}
 }
 
-// signItem signs the undecided steps of an item, or its stand-in.
+// signItem signs the step of an item, or its stand-in.
 func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.PrivateKey) error {
 	signer := itemSigner{submitter: sub, queue: queue, item: item, key: key}
-	if slices.Contains(queue.Replaced, item.Seq) {
-		return signer.addStep(stepStandIn, standIn(item.Item), false)
-	}
-
-	if len(item.Proofs) >= len(item.Steps) {
-		return fmt.Errorf("it has no steps that this program can read: "+
+	switch {
+	case slices.Contains(queue.Replaced, item.Seq):
+		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standIn(item.Item))
+	case len(item.Step.Data) == 0:
+		return fmt.Errorf("it has no step that this program can read: "+
 			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
+	case len(item.Proofs) > 0:
+		return errors.New("another region has refused its step")
+	case queue.unattended && item.claimsClick():
+		return errors.New("a click approved its call, but the agent is not attended in this region")
+	default:
+		return signer.addEnvelope(stepID{Seq: item.Seq}, item.Step)
 	}
-	for n := len(item.Proofs); n < len(item.Steps); n++ {
-		denied := signer.denies(item.Steps[n])
-		if err := signer.addStep(n, item.Steps[n], denied); err != nil || denied { // a refused call has no result
-			return err
-		}
-	}
-	return nil
 }
 
-// itemSigner adds the envelopes of one item to the chain of its queue.
+// itemSigner adds the envelope of one item to the chain of its queue.
 type itemSigner struct {
 	*submitter
 	queue *sessionQueue
 	item  *work
 	key   *pci.PrivateKey
-
-	numbered bool // an envelope has the item's serial
 }
 
-// addStep signs a step, after those that lead the session to it. denied predicts that a rule refuses it.
-func (s *itemSigner) addStep(index int, step store.Step, denied bool) error {
-	if s.queue.chain.Ahead().Head == "" {
-		opening := store.Step{Data: []byte(`{"reason":"a turn of a session of an agent CLI"}`)}
-		if err := s.addEnvelope(stepBefore, action.SessionOpen, opening, false); err != nil {
-			return err
-		}
-	}
-
-	if to := detour(s.queue.chain.Ahead().State, step.To); to != "" {
-		// An allowlist of tools refuses this step too. The item then gets a stand-in.
-		if s.denies(moveSession(to)) {
-			return errors.New("its call is in another ledger, and the rules allow no step without a tool")
-		}
-		if err := s.addEnvelope(stepBefore, action.SessionTransition, moveSession(to), false); err != nil {
-			return err
-		}
-	}
-	return s.addEnvelope(index, action.SessionTransition, step, denied)
-}
-
-func (s *itemSigner) addEnvelope(index int, action string, step store.Step, denied bool) error {
+func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	chain := &s.queue.chain
 	if chain.Room() == 0 || chain.Ahead().State == StateTerminated {
 		return errNoRoom
@@ -337,33 +292,60 @@ func (s *itemSigner) addEnvelope(index int, action string, step store.Step, deni
 	if err != nil {
 		return err
 	}
-	fields := calltext.Fields(stored)
-	fields["session"] = s.queue.name()
-	if own := s.item.Serial; index != stepBefore && own.Number > 0 && !s.numbered {
-		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
-		s.numbered = true
-	}
-	data, err := pci.FromGo(fields)
+	data, err := pci.FromGo(s.fieldsOf(stored))
 	if err != nil {
 		return err
 	}
 
 	next := client.Step[stepID]{
-		ID:      stepID{s.item.Seq, index},
-		Payload: &client.Payload{Action: action, Data: data},
-		Denied:  denied,
+		ID:      id,
+		Payload: &client.Payload{Action: action.SessionTransition, Data: data},
+		Denied:  s.denies(step),
 	}
 	_, err = chain.Sign(next, func(p *client.Payload) (*client.Proof, error) { return s.complete(p, step.Texts) })
-	return err
-}
-
-// complete signs a payload. long has the texts whose digests the payload has already.
-func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*client.Proof, error) {
-	payload, texts, err := payload.Detach(fullTexts(payload.Data)...)
-	if err != nil {
-		return nil, err
+	if err != nil || next.Denied || step.To != StateComputing {
+		return err
 	}
 
+	if s.queue.Endings == nil {
+		s.queue.Endings = map[string]ending{}
+	}
+	s.queue.Endings[chain.Ahead().Head] = endingIn(stored)
+	return nil
+}
+
+// fieldsOf completes the data of a step with all that depends on its place in the session.
+func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
+	fields := calltext.Fields(stored)
+	fields["session"] = s.queue.name()
+	if own := s.item.Serial; own.Number > 0 {
+		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
+	}
+
+	parent := s.queue.chain.Ahead()
+	if _, named := budget.ParseTier(s.item.Tier); named && parent.Head == "" {
+		fields["tier"] = s.item.Tier
+	}
+	if parent.State != StateComputing {
+		return fields
+	}
+
+	// A call that was submitted ahead has its result in the item that closes its session.
+	previous := s.queue.Endings[parent.Head]
+	if previous.Result == "" && s.item.Step.To == StateTerminated {
+		previous = endingIn(stored)
+	}
+	if previous.Result != "" {
+		fields["previous"] = previous.Result
+	}
+	if previous.Flawed {
+		fields["observation"] = observedFlawed
+	}
+	return fields
+}
+
+// complete signs a payload, and adds its attachments.
+func (s *itemSigner) complete(payload *client.Payload, texts []detached.Text) (*client.Proof, error) {
 	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Texts: client.TextsPlain}
 	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
 	proof, err := client.Complete(payload, sender, under)
@@ -371,18 +353,18 @@ func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*c
 		return nil, err
 	}
 
-	proof.Texts = sendableTexts(slices.Concat(long, texts))
+	proof.Texts = sendableTexts(slices.Clone(texts))
 	return proof, nil
 }
 
 // denies predicts whether the region refuses a step by its rules. The call may have been judged by older ones.
 func (s *itemSigner) denies(step store.Step) bool {
 	var data struct {
-		Tool, Operation, Approval string
-		Effects                   []effect.Effect
-		Cleared                   []string
-		Request                   json.RawMessage
-		Meta                      struct{ Verdict string }
+		Tool, Approval string
+		Effects        []effect.Effect
+		Cleared        []string
+		Request        json.RawMessage
+		Meta           struct{ Verdict string }
 	}
 	if step.To != StateComputing || json.Unmarshal(step.Data, &data) != nil {
 		return false
@@ -390,10 +372,10 @@ func (s *itemSigner) denies(step store.Step) bool {
 
 	verdict := effect.Decide(s.policy.Rules, effect.Call{
 		Who:     s.queue.who,
-		Tool:    cmp.Or(data.Tool, data.Operation),
+		Tool:    data.Tool,
 		Effects: data.Effects,
 		Clears:  func(rule *effect.Rule) bool { return slices.Contains(data.Cleared, rule.When.ID) },
-		Fits:    func(*effect.Rule) bool { return data.Meta.Verdict != wire.VerdictDenied },
+		Fits:    func(*effect.Rule) bool { return data.Meta.Verdict == "" },
 	}).Verdict
 	lacksApproval := verdict == effect.Ask && data.Approval == ""
 	return verdict == effect.Deny || lacksApproval || data.Request != nil

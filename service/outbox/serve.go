@@ -148,7 +148,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	err := o.drain(ctx, 0, false, func(sub *submitter) error {
 		sub.itemsMax = hookItemsMax
 		err := sub.submitAll(ctx)
-		if err == nil && o.settings.Config.Record == settings.RecordFull {
+		if err == nil && (sub.hadTexts || o.settings.Config.Record == settings.RecordFull) {
 			_ = o.store.Scrub(ctx) // the next one tries again
 		}
 		return err

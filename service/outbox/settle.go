@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -20,7 +21,7 @@ import (
 //
 //   - If the cause ends by itself, as a quota does, the record waits.
 //   - If a new envelope cures it, the step is signed again.
-//   - If a rule is against the call, the entry of the refusal is its record.
+//   - If a rule, the breaker or the budget is against the call, the entry of the refusal is its record.
 //   - If the record itself is at fault, a stand-in takes its place; see standin.go.
 //   - If that is refused too, the queue tries a new session.
 //   - If nothing helps, the record stays in the outbox, and the agent's calls are denied; see admission.go.
@@ -31,10 +32,11 @@ import (
 // needed.
 func (sub *submitter) settle(queue *sessionQueue, results []client.ProofResult) {
 	var died error // why the first envelope that must be signed again was refused
+	var status *outcome.AgentStatus
 	diedWithEntry := false
 	for _, settled := range queue.chain.Take(results, time.Now()) {
 		if settled.Receipt != nil && settled.Receipt.Agent != nil {
-			queue.ClaimMax = settled.Receipt.Agent.ClaimMax
+			status = settled.Receipt.Agent
 		}
 
 		isItsItem := func(item *work) bool { return item.Seq == settled.ID.Seq && !item.finished }
@@ -55,6 +57,9 @@ func (sub *submitter) settle(queue *sessionQueue, results []client.ProofResult) 
 		}
 	}
 
+	if status != nil {
+		sub.noteBreaker(queue.agent, status)
+	}
 	queue.Outdated = queue.Outdated || queue.chain.Outdated()
 	if died != nil {
 		sub.countTry(queue, died, diedWithEntry)
@@ -89,7 +94,7 @@ func (sub *submitter) settleUndecided(queue *sessionQueue, result client.ProofRe
 		sub.deny(queue.agent, refusal, false)
 	case code == pci.RejectTimestampFuture || refusesRequests(refusal):
 		sub.deny(queue.agent, refusal, false)
-	case result.Receipt != nil && result.Receipt.Agent != nil: // the agent's quota or breaker
+	case result.Receipt != nil && result.Receipt.Agent != nil: // the agent's quota
 		sub.pause(queue.agent, refusal, max(time.Until(result.Receipt.Agent.Until.Time()), pauseUnreachable))
 	default:
 		sub.pause("", refusal, pauseUnreachable)
@@ -101,15 +106,11 @@ func (sub *submitter) settleDecided(
 	queue *sessionQueue, item *work, settled *client.Settlement[stepID], refusal error,
 ) {
 	hasEntry := settled.Status == client.Recorded
-	step := settled.ID.Step
 
-	// These steps have nothing in them that could be left out.
-	if step == stepBefore || step == stepStandIn {
+	// A stand-in has nothing in it that could be left out.
+	if settled.ID.StandIn {
 		if refusal != nil {
-			sub.escalate(queue, item, refusal, hasEntry)
-			return
-		}
-		if step == stepBefore {
+			sub.escalate(queue, refusal, hasEntry)
 			return
 		}
 		item.Proofs = append(item.Proofs, queue.proofOf(StateSuspended, settled.Receipt))
@@ -121,42 +122,28 @@ func (sub *submitter) settleDecided(
 		sub.replace(queue, item, refusal)
 		return
 	}
-
-	// Only a store that was changed can name such a step.
-	if step < 0 || step >= len(item.Steps) {
-		sub.replace(queue, item, errors.New("the store names a step that the record does not have"))
-		return
-	}
-
-	queue.noteProof(item, step, settled.Receipt)
+	queue.noteProof(item, settled.Receipt)
 
 	// The region counts what was spent only in steps that it accepts.
-	expected := settled.Receipt.Ruling != nil || item.Request != "" || queue.mayNotClaim()
-	if refusal != nil && !item.unstored && (!expected || uncounted(item.Item) != budget.Amount{}) {
+	overBudget := settled.Receipt.Reason == outcome.ReasonBudgetExceeded
+	expected := settled.Receipt.Ruling != nil || item.Request != "" || overBudget
+	if refusal != nil && !item.unstored && (!expected || item.Spent != budget.Amount{}) {
 		sub.replace(queue, item, refusal)
-		return
-	}
-
-	// The record is delivered only when each of its steps has a proof.
-	if len(item.Proofs) < len(item.Steps) || slices.Contains(item.Proofs, store.Proof{}) {
 		return
 	}
 	sub.delivered(queue, item)
 }
 
-// escalate handles the refusal of a step that this package has written alone: an opening, a detour or a stand-in.
-func (sub *submitter) escalate(queue *sessionQueue, item *work, refusal error, hasEntry bool) {
-	switch {
-	case item.unstored || queue.mayNotClaim():
-		sub.pause(queue.agent, refusal, pauseRefused)
-	case queue.Retreat != retreatDone:
-		queue.Retreat = retreatDue
-	default:
+// escalate handles the refusal of a stand-in.
+func (sub *submitter) escalate(queue *sessionQueue, refusal error, hasEntry bool) {
+	if queue.Retreat == retreatDone {
 		sub.deny(queue.agent, refusal, hasEntry)
+		return
 	}
+	queue.Retreat = retreatDue
 }
 
-// replace gives up the undecided steps of an item. The next round signs a stand-in for them.
+// replace gives up the step of an item. The next round signs a stand-in for it.
 func (sub *submitter) replace(queue *sessionQueue, item *work, why error) {
 	item.Problem = format.Clip(why.Error(), store.ErrorMax)
 	if item.unstored { // its call waits for the answer, and will not run
@@ -182,23 +169,13 @@ func (sub *submitter) delivered(queue *sessionQueue, item *work) {
 	queue.Replaced = slices.DeleteFunc(queue.Replaced, func(seq uint64) bool { return seq == item.Seq })
 
 	sub.recorded[queue.agent] = true
+	sub.hadTexts = sub.hadTexts || len(item.Step.Texts) > 0
 	item.finished = true
 }
 
-// noteProof stores the receipt of a step. If the region refused the step, it skips the later ones, which depend on it.
-func (queue *sessionQueue) noteProof(item *work, step int, receipt *client.Receipt) {
-	// The receipt of a result can come before that of its call, if a node failed to report that one.
-	for len(item.Proofs) <= step {
-		item.Proofs = append(item.Proofs, store.Proof{})
-	}
-	item.Proofs[step] = queue.proofOf(item.Steps[step].To, receipt)
-
-	for !receipt.Accepted() && len(item.Proofs) < len(item.Steps) {
-		next := item.Steps[len(item.Proofs)]
-		skipped := store.Proof{To: next.To, Skipped: "the step before it was refused: " + receipt.Name}
-		item.Proofs = append(item.Proofs, skipped)
-	}
-
+// noteProof stores the receipt of an item's step.
+func (queue *sessionQueue) noteProof(item *work, receipt *client.Receipt) {
+	item.Proofs = []store.Proof{queue.proofOf(item.Step.To, receipt)}
 	if queue.Begun == nil {
 		queue.Begun = map[uint64][]store.Proof{}
 	}

@@ -21,20 +21,16 @@ import (
 // to choose them so that the region refuses it. So whatever looks like a credential is replaced before signing. If the
 // region still refuses a record, a stand-in takes its place, in which they have chosen nothing.
 
-// standIn returns the step that replaces the undecided steps of an item. It has the call's effects, the decision, the
+// standIn returns the step that replaces the step of an item. It has the call's effects, the decision, the
 // result, what was spent, and the line in this machine's log. It only suspends the session, so no rule refuses it.
 func standIn(item *store.Item) store.Step {
-	// If the first step cannot be read, the effects are unknown.
-	var original pci.Value
-	if len(item.Steps) > 0 {
-		original, _ = pci.Parse(item.Steps[0].Data, pci.Limits{BytesMax: calltext.InputBytesMax})
-	}
+	// If the step cannot be read, the effects are unknown.
+	original, _ := pci.Parse(item.Step.Data, pci.Limits{BytesMax: calltext.InputBytesMax})
 
-	data := Transition(StateSuspended, "replace_record", "session", map[string]string{}, "")
-	data.Reason = "the region refused a record"
+	data := StepData{To: StateSuspended, Reason: "the region refused a record"}
 	data.Meta = standInMeta(item, original)
-	if spent := uncounted(item); spent != (budget.Amount{}) {
-		data.Spent = &spent
+	if spent := item.Spent; spent != (budget.Amount{}) {
+		data.Spent = &budget.Amount{Tokens: min(spent.Tokens, budget.AmountMax), Cost: min(spent.Cost, budget.AmountMax)}
 	}
 
 	// Only one entry of a call may have its effects, or the call would be listed twice.
@@ -42,12 +38,11 @@ func standIn(item *store.Item) store.Step {
 	isCall := hasEffects || (data.Meta.Log.ID == "" && item.Kind != store.ItemStop)
 	if isCall && len(item.Proofs) == 0 {
 		data.Effects = validEffects(original)
-		data.OperationType = OperationType(data.Effects)
 	}
 	return data.Step()
 }
 
-// standInMeta returns what a stand-in keeps of the meta in an item's first step.
+// standInMeta returns what a stand-in keeps of the meta in an item's step.
 func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 	ifShort := func(value string) string {
 		if len(value) > calltext.IDBytesMax {
@@ -66,12 +61,16 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 		CLI:         ifShort(was.CLI),
 	}
 
+	// The entry of the refused step has lowered the reputation already.
+	if len(item.Proofs) > 0 && meta.Verdict == wire.VerdictDenied {
+		meta.Verdict = wire.VerdictWithheld
+	}
 	if was.Log.ID != "" {
 		meta.Log = was.Log
 		meta.At = was.At
 	}
 	if item.Kind == store.ItemCall {
-		meta.Result = ResultIn(original, &was)
+		meta.Result = ResultIn(&was)
 	}
 	if original.At("approval").String() == store.ApprovalClick || was.Approval == store.ApprovalClick {
 		meta.Approval = store.ApprovalClick
@@ -93,21 +92,6 @@ func validEffects(data pci.Value) []effect.Effect {
 		return unknown
 	}
 	return effects
-}
-
-// uncounted returns what an item has spent, unless the region has accepted the step that says so.
-func uncounted(item *store.Item) budget.Amount {
-	if item.Spent == (budget.Amount{}) {
-		return item.Spent
-	}
-
-	for n, proof := range item.Proofs[:min(len(item.Proofs), len(item.Steps))] {
-		var data struct{ Spent *budget.Amount }
-		if proof.Name == pci.Success.String() && json.Unmarshal(item.Steps[n].Data, &data) == nil && data.Spent != nil {
-			return budget.Amount{}
-		}
-	}
-	return budget.Amount{Tokens: min(item.Spent.Tokens, budget.AmountMax), Cost: min(item.Spent.Cost, budget.AmountMax)}
 }
 
 // withoutCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.

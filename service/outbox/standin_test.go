@@ -6,7 +6,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calltext"
 	"github.com/bizra/bizra/service/store"
 )
@@ -28,7 +27,7 @@ func FuzzStandIn(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		item := &store.Item{Kind: store.ItemCall, Steps: []store.Step{{Data: h.withoutCredentials(data)}}}
+		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.withoutCredentials(data)}}
 		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
 		succeed(t, err)
 
@@ -37,8 +36,8 @@ func FuzzStandIn(f *testing.F) {
 		step, err := pci.FromGo(fields)
 		succeed(t, err)
 
-		verdict, err := fsm.JudgeStep(rules, nil, step, client.SNRScoreDefault, false)
-		if err != nil || verdict.Reason != "" || !verdict.Scores.Passed {
+		verdict, err := fsm.JudgeStep(fsm.CallContext{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
+		if err != nil || verdict.Reason != "" {
 			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
 		}
 	})

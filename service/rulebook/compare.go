@@ -249,14 +249,13 @@ func (s *side) redeclares(tool string) bool {
 // judge returns the rules that apply to a call or may apply, and counts the call toward the limits.
 func (s *side) judge(call recorded) (hits []hit) {
 	selectors := s.selectors
-	redeclared := s.redeclares(call.JudgedTool)
+	redeclared := s.redeclares(call.Tool)
 	if redeclared {
 		selectors = s.withoutEffects
 	}
 
 	costs := map[window]usage{}
-	tool := cmp.Or(call.JudgedTool, call.Tool)
-	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: tool, Effects: call.Effects})
+	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
 	for _, i := range selected.Trials {
 		rule := &s.rules[i]
 		if !rule.otherHistory && rule.When.Text != "" && slices.Contains(call.Cleared, rule.When.ID) {

@@ -20,7 +20,6 @@ func (l ledger) List(_ context.Context, query wire.ActivityQuery) (*wire.Activit
 		call.Number = int64(i + 2)
 		call.AgentID = cmp.Or(call.AgentID, "a1")
 		call.Tool = cmp.Or(call.Tool, "t")
-		call.JudgedTool = call.Tool
 		call.At = "2027-01-04T" + cmp.Or(call.At, "12:00") + ":00Z"
 		if call.Number <= query.After || cmp.Or(query.Tool, call.Tool) != call.Tool || timeOf(call.At).Before(query.Since) {
 			continue

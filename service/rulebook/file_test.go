@@ -81,7 +81,7 @@ func TestWarnings(t *testing.T) {
 func TestShownRulesCanBeApplied(t *testing.T) {
 	file := read(t, `extends: default
 labels: {"1": ["!a", "*.sql", "true", "a, b", "~"]}
-spending: {usd_per_day: 2.5}
+budget: {usd_per_day: 2.5}
 tools: {"*": {}, "<<": {keep: ["null"]}}
 rules:
   - {name: a, ask: {who: "team:a", tool: "*"}, when: "!has(args.a) ||\n  args.a == ': #😀'", within: 5m}

@@ -24,8 +24,8 @@ import (
 // FileProjectRules has the rules of a project, in its root folder.
 const FileProjectRules = "bizra.yaml"
 
-// ruleInvalidFile names the rule that takes the place of a layer with a mistake.
-const ruleInvalidFile = "invalid-file"
+// RuleInvalidFile names the rule that takes the place of a layer with a mistake.
+const RuleInvalidFile = "invalid-file"
 
 // Limits of a project's layer. Anybody may have written it, and it must not slow down the calls of other projects.
 const (
@@ -190,7 +190,7 @@ func denyAll(of effect.Layer, mistakes error) *constitution.Layer {
 
 	first, _, _ := strings.Cut(mistakes.Error(), "\n")
 	return &constitution.Layer{Rules: []effect.Rule{{
-		Name:     of.Qualify(ruleInvalidFile),
+		Name:     of.Qualify(RuleInvalidFile),
 		Decision: effect.Deny,
 		Match:    effect.Match{Tool: []string{"*"}},
 		Message:  fmt.Sprintf("No call runs until the user corrects %s: %q", file, format.Clip(first, quotedBytesMax)),

@@ -2,9 +2,11 @@ package settings
 
 import (
 	"cmp"
+	"slices"
 	"strconv"
 
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/effect"
 )
 
 // Limit is one of the constitution's limits on spending.
@@ -57,12 +59,33 @@ func ShowLimits(limits budget.Limits) (shown []string) {
 	return shown
 }
 
-// LiftedLimits returns the names of the limits that next raises or removes.
-func LiftedLimits(was, next budget.Limits) (names []string) {
-	for _, l := range AllLimits() {
-		if l.In(was) != 0 && (l.In(next) == 0 || l.In(next) > l.In(was)) {
-			names = append(names, l.Name)
+// Loosened names the settings that are weaker in next: limits on spending, tier_max, disclose, fate_min and the circuit
+// breaker. It does not compare rules, labels or tools.
+func Loosened(was, next *Policy) (names []string) {
+	for _, limit := range AllLimits() {
+		before := limit.In(was.Budget.Limits)
+		after := limit.In(next.Budget.Limits)
+		if before != 0 && (after == 0 || after > before) {
+			names = append(names, limit.Name)
 		}
+	}
+	if next.Budget.TierMax > was.Budget.TierMax {
+		names = append(names, "tier_max")
+	}
+
+	isRemoved := func(match effect.Match) bool {
+		return !slices.ContainsFunc(next.Disclose, func(kept effect.Match) bool { return SameMatch(kept, match) })
+	}
+	if slices.ContainsFunc(was.Disclose, isRemoved) {
+		names = append(names, "disclose")
+	}
+	if next.FateMin < was.FateMin {
+		names = append(names, "fate_min")
+	}
+
+	closesSooner := was.Breaker.OpenBelow > 0 && next.Breaker.CloseAt < was.Breaker.CloseAt
+	if next.Breaker.OpenBelow < was.Breaker.OpenBelow || closesSooner {
+		names = append(names, "breaker")
 	}
 	return names
 }
@@ -70,7 +93,7 @@ func LiftedLimits(was, next budget.Limits) (names []string) {
 // Limits returns the lower of the policy's limits and the signed ones.
 func (p *Policy) Limits() budget.Limits {
 	if p.Floor == nil {
-		return p.Spending
+		return p.Budget.Limits
 	}
 
 	lower := func(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) } // 0 is no limit
@@ -78,7 +101,7 @@ func (p *Policy) Limits() budget.Limits {
 		return budget.Amount{Tokens: lower(a.Tokens, b.Tokens), Cost: lower(a.Cost, b.Cost)}
 	}
 	return budget.Limits{
-		Session: least(p.Spending.Session, p.Floor.Spending.Session),
-		Day:     least(p.Spending.Day, p.Floor.Spending.Day),
+		Session: least(p.Budget.Session, p.Floor.Budget.Session),
+		Day:     least(p.Budget.Day, p.Floor.Budget.Day),
 	}
 }

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -15,9 +16,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/homefile"
@@ -33,10 +34,17 @@ type Policy struct {
 	Unproven string `json:"unproven,omitempty"`        // why the rules that the region reports are not in force
 
 	// Rules and Labels are those of the federation and the region, which the region applies too.
-	Rules    []effect.Rule       `json:"rules"`
-	Labels   map[string][]string `json:"labels,omitempty"`
-	Tools    effect.Declarations `json:"tools,omitempty"`
-	Spending budget.Limits       `json:"spending,omitzero"`
+	Rules  []effect.Rule       `json:"rules"`
+	Labels map[string][]string `json:"labels,omitempty"`
+	Tools  effect.Declarations `json:"tools,omitempty"`
+
+	Disclose []effect.Match      `json:"disclose,omitempty"`
+	FateMin  float64             `json:"fate_min"`
+	Budget   constitution.Budget `json:"budget"`
+	Breaker  reputation.Breaker  `json:"breaker"`
+
+	// SendsInput is set with [RecordFull]. The leader then analyzes every call, which can make a decision stricter.
+	SendsInput bool `json:"-"`
 
 	// Person has the rules of [FileRules], or is nil. See also [Policy.ProjectLayer].
 	Person *constitution.Layer `json:"-"`
@@ -57,8 +65,23 @@ func PolicyOf(c *constitution.Constitution, region ...*constitution.Layer) *Poli
 		Rules:    all.Rules,
 		Labels:   all.Labels,
 		Tools:    c.Tools,
-		Spending: c.Spending,
+		Disclose: c.Disclose,
+		FateMin:  c.Thresholds.FateMin,
+		Budget:   c.Budget,
+		Breaker:  c.Breaker,
 		parsed:   &layerCache{},
+	}
+}
+
+// InRegion returns what the region applies to a call, without the layers and the floor of this machine.
+func (p *Policy) InRegion() *constitution.Policy {
+	reported := cmp.Or(p.reported, p)
+	return &constitution.Policy{
+		Rules:    reported.Rules,
+		Labels:   reported.Labels,
+		Tools:    reported.Tools,
+		Disclose: reported.Disclose,
+		FateMin:  reported.FateMin,
 	}
 }
 
@@ -143,6 +166,10 @@ func (s *Settings) withFloor(reported *Policy) *Policy {
 
 		// Even a new declaration can weaken a rule: it may say that a payment only reads.
 		policy.Tools = s.signed.Rules.Tools
+
+		policy.Disclose = slices.Concat(reported.Disclose, policy.Floor.Disclose)
+		policy.FateMin = max(reported.FateMin, policy.Floor.FateMin)
+		policy.Budget.TierMax = min(reported.Budget.TierMax, policy.Floor.Budget.TierMax)
 	}
 	return &policy
 }
@@ -157,7 +184,7 @@ func (p *Policy) lacks(other *Policy) []string {
 	if !maps.EqualFunc(p.Tools, other.Tools, sameDeclaration) {
 		names = append(names, "tools")
 	}
-	return append(names, LiftedLimits(other.Spending, p.Spending)...)
+	return append(names, Loosened(other, p)...)
 }
 
 // lostFrom returns the names of the rules of was that next removes or changes, and "labels" if it removes a pattern.
@@ -277,6 +304,7 @@ func (s *Settings) PolicyOrDefault() (policy *Policy, err error) {
 		policy, err = s.verifiedPolicy(reported)
 	}
 
+	policy.SendsInput = s.Config.Record == RecordFull
 	policy.parsed = &s.shared.layers
 	s.addPersonLayer(policy)
 	return policy, errors.Join(readErr, err)

@@ -18,7 +18,7 @@ const (
 )
 
 // ItemVersion is the version of the form of items.
-const ItemVersion = 3
+const ItemVersion = 4
 
 // Item is a record for the ledger. Items are submitted in the order of events.
 type Item struct {
@@ -31,21 +31,22 @@ type Item struct {
 	Tool    string `json:"tool,omitempty"`
 	Record  string `json:"record,omitempty"`  // id in the log
 	Request string `json:"request,omitempty"` // id of the call, if its step asks for an approval
-	Steps   []Step `json:"steps,omitempty"`
+	Tier    string `json:"tier,omitempty"`    // of the budget, if the item opens its session
+	Step    Step   `json:"step,omitzero"`
 
-	Spent  budget.Amount `json:"spent,omitzero"` // sum of data.spent of the steps
+	Spent  budget.Amount `json:"spent,omitzero"` // data.spent of the step
 	Serial Serial        `json:"serial,omitzero"`
 
-	Proofs     []Proof `json:"proofs,omitempty"`     // results of the decided steps
-	Problem    string  `json:"problem,omitempty"`    // why the region did not take its steps
-	Unreadable string  `json:"unreadable,omitempty"` // the steps of a rejected item, if they could not be decoded
+	Proofs     []Proof `json:"proofs,omitempty"`     // of the step, and then of its stand-in
+	Problem    string  `json:"problem,omitempty"`    // why the region did not take its step
+	Unreadable string  `json:"unreadable,omitempty"` // the step of a rejected item, if it could not be decoded
 }
 
-// Step is a transition of a session. Data is payload.data without the session.
+// Step is a transition of a session. Data is payload.data without session, serial, tier and previous.
 type Step struct {
 	To    string          `json:"to"`
 	Data  json.RawMessage `json:"data"`
-	Texts []detached.Text `json:"texts,omitempty"` // whose digests Data has already; they are too long for it
+	Texts []detached.Text `json:"texts,omitempty"` // attachments, whose digests are in Data
 
 	Spent *budget.Amount `json:"-"` // data.spent of a step that is not in the outbox yet
 }
@@ -58,7 +59,6 @@ type Proof struct {
 	Message string `json:"message,omitempty"`
 	Index   *int64 `json:"index,omitempty"`   // index of the entry in the ledger
 	Session string `json:"session,omitempty"` // in the ledger
-	Skipped string `json:"skipped,omitempty"` // why it was not sent
 
 	// These are from the receipt, and are never stored.
 	Reason string               `json:"-"` // of a refusal
@@ -80,7 +80,17 @@ type Turn struct {
 	Marks    []byte   `json:"marks,omitempty"`   // of the newest calls and edits
 	Same     int      `json:"same,omitempty"`    // equal calls in a row
 
+	Allowed int64         `json:"allowed,omitempty"` // calls that count toward the turn's budget, including running ones
+	Ledger  LedgerSession `json:"ledger,omitzero"`
+
 	Spent budget.Amount `json:"spent,omitzero"` // in all turns of the session
+}
+
+// LedgerSession is what the region will know about a turn's session once the outbox is submitted.
+type LedgerSession struct {
+	Open  bool        `json:"open,omitempty"`
+	Tier  budget.Tier `json:"tier"`
+	Calls int64       `json:"calls,omitempty"`
 }
 
 // IsEmpty reports whether no call was recorded in the turn.

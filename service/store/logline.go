@@ -70,7 +70,10 @@ type LogLine struct {
 	Answer     *client.Answered `json:"answer,omitempty"`  // of a model
 	Failure    string           `json:"failure,omitempty"` // why the model gave no answer
 	Proofs     []Proof          `json:"proofs,omitempty"`
-	Error      string           `json:"error,omitempty"` // error of the hook
+
+	// Overruled is what this machine had decided about a call that the region then denied. The proof covers that.
+	Overruled *Ruling `json:"overruled,omitempty"`
+	Error     string  `json:"error,omitempty"` // error of the hook
 
 	first []byte // first line; nil before the record is in the log
 }
@@ -152,4 +155,12 @@ func (l *LogLine) add(later *LogLine) {
 	if personRefused := later.Decision == effect.Deny && l.Decision == effect.Ask; personRefused {
 		l.Decision = effect.Deny
 	}
+}
+
+// Ruling has the fields of a [LogLine] that describe its decision.
+type Ruling struct {
+	Decision effect.Verdict `json:"decision"`
+	Rule     string         `json:"rule,omitempty"`
+	Message  string         `json:"message,omitempty"`
+	Part     string         `json:"part,omitempty"`
 }

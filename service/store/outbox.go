@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 )
 
-// ItemBytesMax limits an item with its steps. It is far more than fits into proofs.
+// ItemBytesMax limits an item with its step. It is far more than fits into proofs.
 const ItemBytesMax = 1 << 20
 
 // Names in the table state.
@@ -27,13 +27,13 @@ type daySum struct {
 // AddItem adds an item to the outbox, and its spending to the sum of its day. The transaction will be synced.
 // If the item is longer than [ItemBytesMax], AddItem changes nothing and returns an error.
 func (tx *Tx) AddItem(item *Item) error {
-	head := item.withoutSteps()
-	steps := asJSON(item.Steps)
-	if size := len(head) + len(steps); size > ItemBytesMax {
+	head := item.withoutStep()
+	step := asJSON(item.Step)
+	if size := len(head) + len(step); size > ItemBytesMax {
 		return fmt.Errorf("the record has %d bytes, and the outbox takes at most %d", size, ItemBytesMax)
 	}
 
-	tx.exec("INSERT INTO outbox VALUES (NULL, ?, ?, ?, ?)", item.Agent, item.Session, head, steps)
+	tx.exec("INSERT INTO outbox VALUES (NULL, ?, ?, ?, ?)", item.Agent, item.Session, head, step)
 	if item.Spent != (budget.Amount{}) {
 		day := DayOf(item.At)
 		tx.setState(stateDay, daySum{Day: day, Spent: tx.SpentOn(day).Plus(item.Spent)})
@@ -42,9 +42,9 @@ func (tx *Tx) AddItem(item *Item) error {
 	return nil
 }
 
-func (i *Item) withoutSteps() string {
+func (i *Item) withoutStep() string {
 	head := *i
-	head.Steps = nil
+	head.Step = Step{}
 	return asJSON(&head)
 }
 
@@ -57,9 +57,9 @@ func (tx *Tx) SpentOn(day string) budget.Amount {
 	return sum.Spent
 }
 
-// ReplaceItem changes an item, but not its steps.
+// ReplaceItem changes an item, but not its step.
 func (tx *Tx) ReplaceItem(item *Item) {
-	tx.exec("UPDATE outbox SET agent = ?, item = ? WHERE seq = ?", item.Agent, item.withoutSteps(), int64(item.Seq)) //nolint:gosec // a rowid
+	tx.exec("UPDATE outbox SET agent = ?, item = ? WHERE seq = ?", item.Agent, item.withoutStep(), int64(item.Seq)) //nolint:gosec // a rowid
 }
 
 // DeleteItem deletes an item that the ledger has.
@@ -104,12 +104,12 @@ func (tx *Tx) Items(exceptAgents ...string) iter.Seq[*Item] {
 	}
 }
 
-// ReadSteps adds its steps to an item, and returns their size in bytes. If this program cannot use them, it sets
+// ReadStep adds its step to an item, and returns its size in bytes. If this program cannot use it, it sets
 // [Item.Unreadable] instead.
-func (tx *Tx) ReadSteps(item *Item) (size int) {
+func (tx *Tx) ReadStep(item *Item) (size int) {
 	found := tx.first("SELECT steps FROM outbox WHERE seq = ?", int64(item.Seq)) //nolint:gosec // a rowid
-	if item.Version != ItemVersion || !found.decode(0, &item.Steps) {
-		item.Steps = nil
+	if item.Version != ItemVersion || !found.decode(0, &item.Step) {
+		item.Step = Step{}
 		item.Unreadable = found.text(0)
 	}
 	return len(found.text(0))

@@ -170,7 +170,7 @@ func TestSubmittedTextsLeaveTheDisk(t *testing.T) {
 	change(t, s, func(tx *Tx) {
 		for i := range calls {
 			text := homefile.Marshal(strings.Repeat("quokka", 1+i*i%900))
-			succeed(t, tx.AddItem(&Item{Steps: []Step{{Data: text}}}))
+			succeed(t, tx.AddItem(&Item{Step: Step{Data: text}}))
 			tx.PutPending(Pending{Key: strconv.Itoa(i), Call: text})
 			tx.PutPending(Pending{Key: strconv.Itoa(i), Record: "runs"})
 			tx.PutChain(strconv.Itoa(i), text)

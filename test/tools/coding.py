@@ -1,22 +1,28 @@
 #!/usr/bin/env python3
-"""Replays the agent transcripts of six public projects, and counts the questions of the rule outside-target.
+"""Replays the agent transcripts of six public projects, with private input and with the input sent.
+
+It counts interruptions, and fails if a budget or a circuit breaker trips. Each project counts as one agent.
+With BASELINE=PROGRAM, it also counts the interruptions of that other version of bizra.
 
 usage: coding.py BIZRA FOLDER [GIT_REPOSITORY...]      FOLDER keeps the clones, the transcripts and the reports
 """
 
 import json
+import os
 import re
 import shutil
 import subprocess
 import sys
+import tempfile
+from collections import Counter
 from pathlib import Path
 
 PROJECTS = "entireio/cli FSM1/cipher-box hutusi/amytis Beep206/CyberVPN rommeld/leeson Safecast/safecast-map-MCP".split()
 BRANCH = "origin/entire/checkpoints/v1"
 
 
-def run(*command):
-    return subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout
+def run(*command, env=None):
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, env=env).stdout
 
 
 def fetch(source, folder):
@@ -30,11 +36,20 @@ def fetch(source, folder):
     blobs = {path: blob for _, _, blob, _, path in files}
 
     longest = {}
+    incomplete = set()
     for _, _, blob, size, path in files:
+        if not path.endswith("/full.jsonl"):
+            continue
+
         about = blobs.get(path.removesuffix("full.jsonl") + "metadata.json")
-        if path.endswith("/full.jsonl") and size.isdigit():
-            session = (about and json.loads(run(*git, "cat-file", "blob", about)).get("session_id")) or blob
+        session = (about and json.loads(run(*git, "cat-file", "blob", about)).get("session_id")) or blob
+        if size.isdigit():
             longest[session] = max(longest.get(session, (0, "")), (int(size), blob))
+        else:
+            incomplete.add(session)
+
+    gaps = {"missing": sorted(incomplete - longest.keys()), "partial": sorted(incomplete & longest.keys())}
+    (folder / "gaps.json").write_text(json.dumps(gaps))
 
     (folder / "partial").mkdir()
     for _, blob in longest.values():
@@ -42,22 +57,58 @@ def fetch(source, folder):
     (folder / "partial").rename(folder / "transcripts")
 
 
-def main(bizra, cache, *sources):
-    calls = questions = 0
-    print("  calls  outside-target  other rules")
-    for source in sources or [f"https://github.com/{name}" for name in PROJECTS]:
-        folder = Path(cache, re.sub(r"\W+", "-", source).strip("-"))
-        if not (folder / "transcripts").exists():
-            fetch(source, folder)
+def replay(bizra, folder, name, record):
+    """Replays a project under the built-in rules, and keeps the report as NAME.json."""
+    with tempfile.TemporaryDirectory() as home:
+        config = Path(home, ".bizra", "hook.json")
+        config.parent.mkdir(0o700)
+        config.touch(0o600)
+        config.write_text(json.dumps({"record": record}))
 
-        text = run(bizra, "replay", "--json", "--list", "--folder", folder / "clone", folder / "transcripts")
-        (folder / "report.json").write_bytes(text)
-        report = json.loads(text)
-        asked = sum(rule["count"] for rule in report["rules"] if rule["rule"] == "outside-target")
-        print(f"{report['calls']:7} {asked:15} {report['asked'] + report['denied'] - asked:12}  {source}", flush=True)
-        calls += report["calls"]
-        questions += asked
-    print(f"outside-target asked about {questions} of {calls} calls: {1000 * questions / calls:.2f} in 1,000")
+        command = (bizra, "replay", "--json", "--list", "--folder", folder / "clone", folder / "transcripts")
+        text = run(*command, env={"HOME": home, "PATH": os.environ["PATH"]})
+
+    (folder / f"{name}.json").write_bytes(text)
+    return json.loads(text)
+
+
+def measure(bizra, folder):
+    """Prints the numbers of a project, and returns those that add up."""
+    reports = {"private": replay(bizra, folder, "private", "digest"), "sent": replay(bizra, folder, "sent", "full")}
+    own = list(reports.values())
+    if baseline := os.environ.get("BASELINE"):
+        reports["baseline"] = replay(baseline, folder, "baseline", "digest")
+
+    counts = {name: report["asked"] + report["denied"] for name, report in reports.items()}
+    counts["outside-target"] = sum(rule["count"] for rule in own[0]["rules"] if rule["rule"] == "outside-target")
+    for name in ("calls", "transcripts", "budget_trips", "breaker_trips"):
+        counts[name] = max(report[name] for report in own)
+    for name, sessions in json.loads((folder / "gaps.json").read_text()).items():
+        counts[name] = len(sessions)
+
+    lowest = min(report["lowest_reputation"] for report in own)
+    print("  " + ", ".join(f"{name} {count}" for name, count in counts.items()))
+    print(f"  longest turn {own[0]['longest_turn']} calls, lowest reputation {lowest:.3f}", flush=True)
+    return counts
+
+
+def main(bizra, cache, *sources):
+    total = Counter()
+    for source in sources or [f"https://github.com/{name}" for name in PROJECTS]:
+        print(source)
+        folder = Path(cache, re.sub(r"\W+", "-", source).strip("-"))
+        if not ((folder / "transcripts").exists() and (folder / "gaps.json").exists()):
+            fetch(source, folder)
+        total.update(measure(bizra, folder))
+
+    print(f"{total['calls']} calls in {total['transcripts']} sessions")
+    print(f"the sources lack {total['missing']} sessions, and a checkpoint of {total['partial']} others: see gaps.json")
+    for name in ("baseline", "private", "sent", "outside-target"):
+        if name in total:
+            print(f"{name:15}{total[name]:5} interruptions, {1000 * total[name] / total['calls']:.2f} in 1,000")
+
+    print(f"{total['budget_trips']} budget trips, {total['breaker_trips']} breaker trips")
+    return 1 if total["budget_trips"] or total["breaker_trips"] else 0
 
 
 if __name__ == "__main__":

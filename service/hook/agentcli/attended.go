@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// AsksUser reports whether [Event.CanAsk] can be true for an event of the CLI.
+func (c *CLI) AsksUser() bool { return c.canAsk != nil }
+
 // CanAsk reports whether the CLI asks the user if the hook answers [effect.Ask]. In doubt it returns false, because an
 // unattended CLI treats this answer as a denial, or waits for ever (docs/guides/hooks.md). It also returns false if the
 // user told the CLI not to ask.

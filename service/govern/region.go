@@ -1,0 +1,180 @@
+package govern
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/service/calltext"
+	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/outbox"
+	"github.com/bizra/bizra/service/settings"
+)
+
+// The region adds to what a proof declares: the effect that the constitution declares for the tool, and what the leader
+// finds in the input without a disk. The guard adds the same before it decides, and signs the union. Otherwise a call
+// could run, and then be denied.
+
+// ruleDisclose takes the place of a rule's name if a call is denied because its input cannot be sent.
+const ruleDisclose = "fate/disclose"
+
+// folders is data.folders of a call.
+type folders struct {
+	Dir     string `json:"dir"`
+	Home    string `json:"home"`
+	Project string `json:"project"`
+}
+
+// disclosure is what the region gets of a call's input. The zero value is a private input.
+type disclosure struct {
+	input, folders string            // canonical JSON; folders may be ""
+	masked         bool              // input has placeholders for secrets
+	obstacle       string            // why the input cannot be sent
+	demanded       bool              // the constitution's disclose selects the call
+	analysis       *outcome.Analysis // as the leader will make it; nil for a private input
+}
+
+// asRegion decides whether the input of a call is sent, and returns the findings that the region will add.
+func (j *Judge) asRegion(about *subject, findings []guard.Finding) (sent disclosure, added []guard.Finding) {
+	if about.isMemory {
+		return disclosure{}, nil
+	}
+
+	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: j.inRegion.Tools.Find(about.Tool), Complete: true}
+	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
+	demanded := effect.AnySelects(j.policy.Disclose, ifPrivate)
+
+	// A dry run counts only if the leader sees it.
+	needed := demanded || (evidence.Declared != nil && guard.IsDryRun(evidence.Declared, analysis.Arguments(about.Args)))
+	if needed || (j.policy.SendsInput && about.Tool != ToolModel) {
+		sent = j.disclose(about, evidence.Signed, needed)
+	}
+	sent.demanded = demanded
+
+	if sent.analysis != nil {
+		evidence.Found = sent.analysis.Effects
+		evidence.DryRun = sent.analysis.DryRun
+	}
+	for _, one := range evidence.Added() {
+		added = append(added, guard.Finding{Effect: one})
+	}
+	return sent, added
+}
+
+// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret is
+// sent only if it is needed, and then masked.
+func (j *Judge) disclose(about *subject, signed []effect.Effect, needed bool) disclosure {
+	sent := disclosure{input: about.Args.Canonical()}
+	if needed && len(sent.input) <= detached.TextBytesMax {
+		masked, _ := ParseInput(calltext.MaskedInFull([]byte(sent.input))) // it was valid before
+		sent.masked = masked.Canonical() != sent.input
+		sent.input = masked.Canonical()
+	}
+
+	bytesMax := recordedBytesMax
+	if needed {
+		bytesMax = detached.TextBytesMax
+	}
+	_, private := withoutMemories(about.Tool, analysis.Arguments(about.Args))
+	if obstacle := obstacleTo(sent.input, bytesMax, private); obstacle != "" {
+		return disclosure{obstacle: obstacle}
+	}
+
+	if about.folders != (folders{}) {
+		places, _ := ParseInput(homefile.Marshal(about.folders)) // it has only strings
+		if obstacleTo(places.Canonical(), recordedBytesMax/2, false) == "" {
+			sent.folders = places.Canonical()
+		}
+	}
+
+	step := outbox.StepData{To: outbox.StateComputing, Tool: about.Tool, Effects: signed}
+	sent.attachTo(&step)
+	data, _ := ParseInput(step.Step().Data) // it was just encoded
+	sent.analysis = j.analyzer().Analyze(data, step.Texts)
+
+	switch {
+	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
+		return disclosure{obstacle: "has the form of a digest"}
+	case sent.masked && masksAmount(about.Args, sent.analysis.Amounts):
+		return disclosure{obstacle: "has a secret"}
+	}
+	return sent
+}
+
+// masksAmount reports whether the leader would miss an amount that the guard signs.
+func masksAmount(args pci.Value, analyzed []outcome.Amount) bool {
+	return slices.ContainsFunc(analyzed, func(found outcome.Amount) bool {
+		amount, err := condition.Amount(args, found.Argument)
+		return err == nil && amount != found.Millionths
+	})
+}
+
+const obstacleSize = "does not fit into a proof"
+
+// obstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
+func obstacleTo(text string, bytesMax int, private bool) string {
+	switch {
+	case private || (len(text) <= bytesMax && memoryMention().MatchString(text)):
+		return "may have a memory"
+	case len(text) > bytesMax:
+		return obstacleSize
+	case secret.In(text) || calltext.NodeRefuses(text):
+		return "has a secret"
+	default:
+		return ""
+	}
+}
+
+// attachTo gives a step the input and the folders, which must not be private.
+func (d *disclosure) attachTo(step *outbox.StepData) {
+	step.Input = step.Attach(d.input)
+	step.Folders = step.Attach(d.folders)
+
+	step.Meta.Record = settings.RecordFull
+	if d.masked {
+		step.Meta.Record += ", with secrets masked"
+	}
+}
+
+// applyFate applies what the FATE gate demands besides the rules: disclosure, a closed breaker and the SNR.
+func (w *judgment) applyFate() {
+	ruled := &w.ruled
+	if ruled.sent.demanded && ruled.sent.input == "" {
+		w.impose(effect.Rule{
+			Name:     ruleDisclose,
+			Decision: effect.Deny,
+			Message: "The constitution demands that the region gets this call's input, which cannot be sent because it " +
+				ruled.sent.obstacle + ". Change the input, or divide the call.",
+		})
+	}
+
+	facts := fate.Facts{
+		BreakerOpen: w.about.breakerOpen && !w.about.isMemory,
+		OnlyReads:   effect.OnlyReads(ruled.Effects),
+		ClaimedSNR:  1,
+		MeasuredSNR: fate.NotMeasured,
+	}
+	if ruled.Targets.Rated() {
+		facts.MeasuredSNR = fate.Value(ruled.Targets.SNR())
+		facts.SNRExempt = effect.GovernOutsideTargets(w.judge.policy.Rules)
+	}
+	for _, rule := range facts.Holds(w.judge.policy.FateMin) {
+		w.impose(rule)
+	}
+}
+
+// impose applies a built-in rule to the call.
+func (w *judgment) impose(rule effect.Rule) {
+	decision := effect.Decision{Verdict: rule.Decision, Effect: -1}
+	if rule.Decision == effect.Ask {
+		decision.Asking = []int{0}
+	}
+	w.tighten([]effect.Rule{rule}, &decision, nil)
+}
