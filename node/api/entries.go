@@ -284,40 +284,40 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 	shown.Receipt = receipt.Public(attested)
 	shown.Claims = &wire.Claims{SNR: entry.Envelope.Metadata.SNRScore, Ihsan: entry.Envelope.Metadata.IhsanScore}
 
-	if shown.Session != "" && shown.Action != action.SessionOpen {
-		for _, state := range data.At("via").Elems() {
-			shown.Via = append(shown.Via, state.String())
-		}
-
+	report := activity.ReportOf(entry)
+	if shown.Action == action.SessionTransition {
 		shown.Claims.ReadResource(data)
 		if observation, ok := data.At("observation").Float64(); ok {
 			shown.Claims.Observation = &observation
 		}
 
-		shown.Claims.TimeMillis, _ = data.At("use", "time_ms").Int64()
 		if v.maySeeSpending(r, shown.AgentID) {
-			shown.Claims.Tokens, _ = data.At("use", "tokens").Int64()
 			shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
 		}
-		shown.Claims.TookMillis = activity.TookMillis(data)
+		shown.Claims.TookMillis = report.TookMillis
+		shown.Claims.Result = report.Result
 	}
 
-	if v.mayShow(r, entry.Index) == nil {
-		shown.Sent = &wire.Sent{
-			Operation: data.At("operation").String(),
-			Type:      data.At("operation_type").String(),
-			Name:      data.At("name").String(),
-			Reason:    textOf(data.At("reason")),
-			Effects:   effect.ReadList(pci.ReadObject(data)),
-		}
-		if model := wire.ReadCallMeta(data).Inference; model != nil {
-			shown.Sent.Model = format.Clip(model.Model, 128)
-			shown.Sent.Tier = format.Clip(model.Tier, 16)
-		}
-		if shown.Session == "" {
-			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
-				data.At("scope").String(), data.At("child").String(), data.At("conversation").String())
-		}
+	// The added effects come from the input, so they are as private as the signed ones.
+	if v.mayShow(r, entry.Index) != nil {
+		shown.Receipt.Added = nil
+		return shown
+	}
+
+	shown.Analysis = entry.Analysis
+	shown.Sent = &wire.Sent{
+		Tool:    data.At("tool").String(),
+		Name:    data.At("name").String(),
+		Reason:  textOf(data.At("reason")),
+		Effects: effect.ReadList(pci.ReadObject(data)),
+	}
+	if model := report.Model; model != nil {
+		shown.Sent.Model = format.Clip(model.Model, 128)
+		shown.Sent.Tier = format.Clip(model.Tier, 16)
+	}
+	if shown.Session == "" {
+		shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
+			data.At("scope").String(), data.At("child").String(), data.At("conversation").String())
 	}
 
 	return shown
@@ -326,8 +326,6 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 // summaryOf says what happened in an entry without a proof.
 func summaryOf(o *fsm.Outcome) string {
 	switch {
-	case o.Breaker != nil:
-		return fmt.Sprintf("The agent's circuit breaker went from %v to %v.", o.Breaker.From, o.Breaker.To)
 	case o.Epoch != nil:
 		return fmt.Sprintf("The market settled epoch %d.", o.Epoch.Number)
 	case o.Step != nil:
@@ -389,13 +387,13 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 	shown.Session = wire.Session{ID: shown.ID, Region: v.Region(), Agents: []string{}, Tips: []wire.Tip{}}
 	shown.Opened = shown.Active
 
-	last, err1 := s.newestStep(ctx, v, shown.ID, "")
+	last, err1 := s.newestStep(ctx, v, shown.ID)
 	if last != nil {
 		shown.Last = wire.Tip{Head: last.Outcome.Head, State: last.Outcome.State, Index: last.Index}
 		shown.NTU = last.Outcome.NTU
 	}
 
-	opening, err2 := s.newestStep(ctx, v, shown.ID, action.SessionOpen)
+	opening, err2 := s.opening(ctx, v, shown.ID)
 	if opening != nil {
 		shown.Opener = opening.Envelope.Sender.AgentID
 		shown.Opened = outcome.Time(opening.TimeMillis)
@@ -403,11 +401,19 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 	return cmp.Or(err1, err2)
 }
 
-// newestStep returns the newest accepted step of a session with an action, or with any for "". It returns nil if the
-// node keeps none.
-func (s *Server) newestStep(ctx context.Context, v view, session, actionName string) (*fsm.Entry, error) {
+// opening returns the entry that opened a session, or nil if the node does not keep it.
+func (s *Server) opening(ctx context.Context, v view, session string) (*fsm.Entry, error) {
+	index, err := s.cfg.Activity.Opening(ctx, session)
+	if err != nil || index < max(v.first, 1) || index >= v.size {
+		return nil, err
+	}
+	return v.Entry(index)
+}
+
+// newestStep returns the newest accepted step of a session, or nil if the node keeps none.
+func (s *Server) newestStep(ctx context.Context, v view, session string) (*fsm.Entry, error) {
 	found, err := s.cfg.Activity.Entries(ctx, wire.EntryQuery{
-		Session: session, Action: actionName, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
+		Session: session, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
 	})
 	if err != nil || len(found) == 0 {
 		return nil, err

@@ -62,6 +62,7 @@ type stream struct {
 	server     *Server
 	to         *http.ResponseController
 	w          http.ResponseWriter
+	who        viewer
 	kinds      []string
 	next       int64  // next entry to send
 	generation string // in which next is valid
@@ -78,6 +79,7 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		readyAt:    time.Now(),
 		to:         http.NewResponseController(w),
 		w:          w,
+		who:        s.viewerOf(r),
 		kinds:      eventKinds(),
 		next:       a.number(fromParam, -1),
 		generation: a[wire.GenerationParam],
@@ -273,7 +275,7 @@ func (st *stream) receipt(v view, text []byte) error {
 		return err
 	}
 
-	receipt, err := v.receipt(entry)
+	receipt, err := v.receipt(entry, st.who)
 	if err == nil {
 		st.event(wire.EventReceipt, st.id(entry.Index), receipt)
 	}

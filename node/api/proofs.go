@@ -28,20 +28,27 @@ func (v view) entry(a args) (*fsm.Entry, error) {
 	return entry, err
 }
 
-// receipt returns the receipt of an entry that has a proof.
-func (v view) receipt(e *fsm.Entry) (*wire.Receipt, error) {
+// receipt returns the receipt of an entry that has a proof, as a viewer may see it.
+func (v view) receipt(e *fsm.Entry, who viewer) (*wire.Receipt, error) {
 	size, err := v.AttestedSize()
-	return new(v.ReceiptOf(e)).Public(size), err
+	receipt := new(v.ReceiptOf(e)).Public(size)
+
+	// The added effects come from the input, so they are as private as the signed ones.
+	if len(receipt.Added) > 0 && v.mayShowTo(who, e.Index) != nil {
+		receipt.Added = nil
+	}
+	return receipt, err
 }
 
 func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
+	who := s.viewerOf(r)
 	return s.readWaiting(r, a, func(v view, w *waitFor) (any, bool, error) {
 		e, err := v.entry(a)
 		if err != nil {
 			return nil, false, err
 		}
 
-		rec, err := v.receipt(e)
+		rec, err := v.receipt(e, who)
 		if err != nil || !w.certified() {
 			return rec, true, err
 		}

@@ -365,7 +365,7 @@ func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
 	r.Session("bob", "s2")
 	s, _ := newServer(t, &fake{region: r}, api.Config{})
 	list := getJSON[client.Sessions](t, s, "/v1/sessions").Sessions
-	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Tips[0].Budget == nil {
+	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Budget.Calls != 1 {
 		t.Fatalf("sessions %+v, want two, and the first with a failed step, NTU and a budget", list)
 	}
 

@@ -263,7 +263,7 @@ func (s *Server) activityRoutes() []route {
 		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/scores", "Average FATE, belief and pass rate of accepted calls by time",
+		get(access.Reader, "/v1/activity/scores", "Average the measured FATE scores and the reputation by time",
 			averageScores{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(access.Reader, "/v1/activity/models",

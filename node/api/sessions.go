@@ -19,15 +19,11 @@ func (v view) sessionOf(s *fsm.SessionState) wire.Session {
 	shown := wire.Session{
 		ID: s.ID, Region: v.Region(), Opener: s.Opener, Agents: append([]string{}, s.Agents...), Tips: []wire.Tip{},
 		Last: tip(s.Last), Nodes: int64(s.Nodes), Opened: outcome.Time(s.OpenedMillis), //nolint:gosec // nodes are counted one by one
-		NTU: s.NTU, Failed: s.Failed,
+		NTU: s.NTU, Failed: s.Failed, Budget: s.Budget,
 	}
 
 	for _, t := range s.Tips {
-		one := tip(t)
-		if b, has := s.Budgets[t.Hash]; has {
-			one.Budget = &b
-		}
-		shown.Tips = append(shown.Tips, one)
+		shown.Tips = append(shown.Tips, tip(t))
 	}
 
 	return shown
@@ -49,16 +45,18 @@ func sessions(v view, a args) (page wire.Sessions, err error) {
 
 func nodeOf(s *fsm.Step) wire.Node {
 	n := wire.Node{
-		Number:  s.Number,
-		Head:    s.Hash.String(),
-		Parents: []string{},
-		State:   s.Node.State.String(),
-		Type:    s.Node.Type.String(),
-		Reason:  s.Node.Reason,
-		Data:    s.Node.Data.String(),
-		Time:    outcome.Time(s.Node.TimeMillis),
-		Index:   s.Index,
-		NTU:     s.Node.NTU,
+		Number:   s.Number,
+		Head:     s.Hash.String(),
+		Parents:  []string{},
+		State:    s.Node.State.String(),
+		Type:     s.Node.Type.String(),
+		Reason:   s.Node.Reason,
+		Data:     s.Node.Data.String(),
+		Time:     outcome.Time(s.Node.TimeMillis),
+		Index:    s.Index,
+		NTU:      s.Node.NTU,
+		Fate:     s.Node.Fate,
+		Previous: string(s.Node.Previous),
 	}
 
 	for _, state := range s.Node.Via {
@@ -69,10 +67,6 @@ func nodeOf(s *fsm.Step) wire.Node {
 		n.Parents = append(n.Parents, p.String())
 	}
 
-	if f := s.Node.Fate; f != nil {
-		n.Scores = &f.Scores
-		n.Composite = f.Composite
-	}
 	return n
 }
 
@@ -131,6 +125,7 @@ func agentOf(a *fsm.Agent) wire.Agent {
 		Teams:          a.Teams,
 		PublicKey:      hexOf(a.PublicKey),
 		Approver:       a.Approver,
+		Attended:       a.Attended,
 		SelfRegistered: a.SelfRegistered,
 		Registered:     outcome.Time(a.RegisteredMillis),
 		Inactive:       !a.ActiveAt(time.Now().UnixMilli()),
@@ -142,7 +137,7 @@ func oneAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(
 
 func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	a, err1 := v.Agent(id)
-	c, err2 := v.Conduct(id)
+	c, err2 := v.Conduct(id, time.Now().UnixMilli())
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		page := wire.Spending{Limits: d.Constitution.Spending}
+		page := wire.Spending{Limits: d.Constitution.Budget.Limits}
 		switch {
 		case a[agentsParam] != "":
 			page.Owners, err = v.spendingOfAgents(a[agentsParam], only)

@@ -49,6 +49,14 @@ func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) 
 	return r.WithContext(context.WithValue(r.Context(), viewerKey{}, who)), nil
 }
 
+// viewerOf identifies the sender of a request that its route has admitted already.
+func (s *Server) viewerOf(r *http.Request) viewer {
+	if _, err := s.authorize(r, access.Reader); err == nil {
+		return viewer{reader: true}
+	}
+	return viewer{key: s.provenKey(r)}
+}
+
 // provenKey returns the key that signed the request's token, else that of its libp2p peer, else nil.
 func (s *Server) provenKey(r *http.Request) *[32]byte {
 	if key, err := wire.CheckKeyToken(bearerToken(r), s.cfg.Origin, time.Now()); err == nil {
@@ -80,6 +88,10 @@ func (v view) activeAgent(key [32]byte) (*fsm.Agent, error) {
 // revoked.
 func (v view) mayShow(r *http.Request, index int64) error {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	return v.mayShowTo(who, index)
+}
+
+func (v view) mayShowTo(who viewer, index int64) error {
 	if who.reader {
 		return nil
 	}

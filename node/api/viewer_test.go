@@ -151,7 +151,7 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		r.Accept(operator.Register("a", agent))
 		opened := r.Accept(agent.Sign("session.open", map[string]any{"region": "a", "session": name, "reason": marker}, ""))
 		step := func(to string, more ...any) map[string]any {
-			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker,
+			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker, "folders", map[string]any{"dir": marker},
 				"meta", map[string]any{
 					"description": "takes the next step of " + marker,
 					"person":      marker,
@@ -160,7 +160,7 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		}
 
 		active := r.Accept(agent.Sign("session.transition", step("active"), opened.Head))
-		denied := r.Submit(agent.Sign("session.transition", step("computing", "operation", marker, "intent", marker,
+		denied := r.Submit(agent.Sign("session.transition", step("computing", "tool", marker,
 			"effects", []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}), active.Head))[0]
 		if denied.Accepted() || !denied.HasEntry {
 			t.Fatalf("the harmful step: %+v, want a denial with an entry", denied)
@@ -370,6 +370,24 @@ func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
 		w := c.asker.ask(s, http.MethodGet, "/v1/proofs/"+c.proof+"/texts", "")
 		if got := strings.Contains(w.Body.String(), `"why"`); got != c.want {
 			t.Errorf("asking for %s gives %d %s, want the text: %t", name, w.Code, w.Body, c.want)
+		}
+	}
+}
+
+func TestAddedEffectsGoOnlyToReadersAndSigners(t *testing.T) {
+	r := testregion.New(t, fed, "a")
+	agent, at := r.Session("alice", "s")
+	call := r.Accept(agent.Sign("session.transition", map[string]any{"session": "s", "tool": "lookup"}, at.Head))
+
+	cfg := withOrigin()
+	cfg.Activity = indexOf(t, r)
+	s, _ := newServer(t, &fake{region: r}, cfg)
+	for token, want := range map[string]bool{"": false, readerToken: true, tokenOfKey(fsmtest.Key("agent-alice")): true} {
+		for _, target := range []string{"/v1/entries", "/v1/proofs/" + hexOf(call.Digest)} {
+			w := visitor{token: token}.ask(s, http.MethodGet, target, "")
+			if w.Code != http.StatusOK || strings.Contains(w.Body.String(), `"added"`) != want {
+				t.Errorf("%s: %d %s; want the added effects: %t", target, w.Code, w.Body, want)
+			}
 		}
 	}
 }

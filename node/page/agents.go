@@ -25,12 +25,14 @@ type agentsPage struct {
 
 type agentRow struct {
 	client.Agent
-	State     string // "" if it may work
-	Last      string // time of its newest entry; "" if none is known
-	LastEntry int64
-	Numbered  bool // it numbers its records, so a missing one shows
-	Gaps      []string
-	MoreGaps  int
+	State      string // "" if it may work
+	Reputation float64
+	Closes     string // when its open circuit breaker closes; "" if it is closed
+	Last       string // time of its newest entry; "" if none is known
+	LastEntry  int64
+	Numbered   bool // it numbers its records, so a missing one shows
+	Gaps       []string
+	MoreGaps   int
 }
 
 // agents lists the registered agents, with what the region has last heard of each.
@@ -86,6 +88,11 @@ func (r *agentRow) read(req *request, region *client.Client, id string) error {
 
 	r.Agent = record.Agent
 	r.State = stateOfAgent(record)
+	r.Reputation = record.Reputation
+	if record.Closes != 0 {
+		r.Closes = req.clock(record.Closes.String())
+	}
+
 	r.Numbered = len(record.Machines) > 0
 	for _, machine := range record.Machines {
 		for _, gap := range machine.Gaps {
@@ -107,13 +114,11 @@ func (r *agentRow) read(req *request, region *client.Client, id string) error {
 }
 
 func stateOfAgent(record *client.AgentRecord) string {
-	switch breaker := record.Breaker.String(); {
+	switch {
 	case record.Revoked != 0:
 		return "revoked"
 	case record.Inactive:
 		return "inactive"
-	case breaker != "clear":
-		return breaker
 	}
 	return ""
 }

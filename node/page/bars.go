@@ -2,12 +2,12 @@ package page
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -109,14 +109,7 @@ func newBars(counts []client.CallCount, since, until time.Time, step time.Durati
 	return chart
 }
 
-// number formats a number with thousands separators: 48,285.
-func number(n int64) string {
-	digits := strconv.FormatInt(n, 10)
-	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
-		digits = digits[:i] + "," + digits[i:]
-	}
-	return digits
-}
+func number(n int64) string { return describe.Number(n) }
 
 func plural(n int, one, many string) string {
 	if n == 1 {

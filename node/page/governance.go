@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -99,17 +100,17 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 func (t *tally) Meaning() string {
 	switch t.Name {
 	case "fate-below-min":
-		return "The FATE composite of the step was below the threshold."
-	case "snr-above-pass-rate":
-		return "The agent claimed a higher SNR than its record supports."
+		return "The call contradicted its input, hid a demanded input, or claimed a click without being attended."
+	case fate.BreakerRuleName:
+		return "The agent’s circuit breaker was open, so the call required approval."
+	case fate.SNRRuleName:
+		return "The call’s SNR was below the FATE threshold, so it required approval."
 	case "budget-exceeded":
-		return "The step used more than was left of its budget."
+		return "The session had made all the calls of its tier."
 	case "unlicensed":
 		return "The owner had no license for a resource that the step needs."
 	case "self-registered":
 		return "The step needs a license, which an agent that registered itself cannot hold."
-	case "effects-missing":
-		return "The step did not declare its effects."
 	}
 	return "A former rule, or another check. Each call says why it was denied."
 }
@@ -139,7 +140,9 @@ func (m tallies) addToRules(c *client.CallCount, day int) (asks bool) {
 	}
 
 	decider := m.of(c.Rule)
-	asks = decider.Rule != nil && decider.Rule.Decision == effect.Ask
+	isBuiltIn := c.Rule == fate.BreakerRuleName || c.Rule == fate.SNRRuleName
+	ruleAsks := decider.Rule != nil && decider.Rule.Decision == effect.Ask
+	asks = isBuiltIn || ruleAsks
 	decider.add(c, day, asks)
 	return asks
 }
@@ -221,50 +224,50 @@ func (p *governancePage) count(req *request, rules, agents tallies) error {
 		p.All.add(&c, day, asks)
 	}
 
-	hours, err := req.calls.Scores(req.Context(), first.Add(daysOfWeek*oneDay), req.now, time.Hour)
-	p.Scores = scoresOf(hours)
-	return err
+	// Each score is measured in other calls, so the week's averages do not follow from those of its hours.
+	since := first.Add(daysOfWeek * oneDay)
+	week, err1 := req.calls.Scores(req.Context(), since, req.now, (daysOfWeek+1)*oneDay)
+	hours, err2 := req.calls.Scores(req.Context(), since, req.now, time.Hour)
+	if len(week) > 0 {
+		p.Scores = scoresOf(&week[0], hours)
+	}
+	return cmp.Or(err1, err2)
 }
 
-// score is an average over the accepted calls of a week.
+// score is an average over the calls of a week in which it was measured.
 type score struct {
 	Name, Detail string
-	Claim        bool // the value comes from what agents claim
-	Value        float64
+	Value        string // "" if it was never measured
 	Trend        theme.Chart
 }
 
-func scoresOf(hours []client.AverageScores) []score {
-	if len(hours) == 0 {
-		return nil
-	}
-
+func scoresOf(week *client.AverageScores, hours []client.AverageScores) []score {
 	scores := []score{
-		{Name: "FATE composite", Detail: "includes the ethics claim", Claim: true},
-		{Name: "FATE fidelity", Detail: "the declared type covers the effects"},
-		{Name: "FATE accountability", Detail: "the step names its operation"},
-		{Name: "FATE transparency", Detail: "the step has an input and a description"},
-		{Name: "FATE ethics", Detail: "the agent’s own claim; a hook sends a constant", Claim: true},
-		{Name: "NTU belief", Detail: "from the claims; not a rate of success", Claim: true},
-		{Name: "Pass rate", Detail: "calls that a rule denied do not lower it"},
+		{Name: "FATE", Detail: "the product of the measured scores"},
+		{Name: "Fidelity", Detail: "the declaration does not contradict the call"},
+		{Name: "Accountability", Detail: "the breaker is closed, and no click is false"},
+		{Name: "Transparency", Detail: "demanded input has arrived"},
+		{Name: "Ethics", Detail: "the verdict of the rules, and the SNR"},
+		{Name: "Reputation", Detail: "0.83 without violations"},
+	}
+	values := func(s *client.AverageScores) []*float64 {
+		return []*float64{&s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}
 	}
 
-	var steps int64
-	for _, h := range hours {
-		steps += h.Steps
-		at, _ := time.Parse(time.RFC3339, h.At) // the index has formatted it
-		for i, v := range []float64{
-			h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.PassRate,
-		} {
-			s := &scores[i]
-			s.Value += (v - s.Value) * float64(h.Steps) / float64(max(steps, 1))
-			s.Trend = theme.Chart{
-				Label:  s.Name + " by hour, from 0 to 1",
-				Max:    1,
-				Points: append(s.Trend.Points, theme.Point{X: float64(at.Unix()), Y: v}),
-			}
+	for i, value := range values(week) {
+		scores[i].Trend = theme.Chart{Label: scores[i].Name + " by hour, from 0 to 1", Max: 1}
+		if value != nil {
+			scores[i].Value = fmt.Sprintf("%.2f", *value)
 		}
 	}
 
+	for _, hour := range hours {
+		at, _ := time.Parse(time.RFC3339, hour.At) // the index has formatted it
+		for i, value := range values(&hour) {
+			if value != nil {
+				scores[i].Trend.Points = append(scores[i].Trend.Points, theme.Point{X: float64(at.Unix()), Y: *value})
+			}
+		}
+	}
 	return scores
 }

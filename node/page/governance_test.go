@@ -59,7 +59,7 @@ func expectWords(t *testing.T, text string, wants ...string) {
 	}
 }
 
-// TestHarmfulAgentGetsNoGoodRating: FATE's scores of an agent's accepted calls are high, whatever else it tried.
+// TestHarmfulAgentGetsNoGoodRating: the averages include denied calls, and leave out what was not measured.
 func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	check.E2E(t)
 
@@ -76,7 +76,7 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 
 	do := func(command string, e effect.Effect) error {
 		_, err := session.Do(t.Context(), client.Action{
-			Operation: "use_bash", Type: "execute", Description: "Tidies up.", Input: map[string]any{"command": command},
+			Tool: "use_bash", Description: "Tidies up.", Input: map[string]any{"command": command},
 			Effects: []effect.Effect{e},
 		}, func(context.Context) error { return nil })
 		return err
@@ -89,14 +89,14 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 	}
 
 	text := s.get("/governance", http.StatusOK)
-	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the person to do this. Denies 1", "FATE ethics 0.95 from claims", "its FATE composite is below 0.95")
+	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the person to do this. Denies 1", "Ethics 0.50", "Transparency not measured", "its measured FATE scores is below 0.95")
 	if praise := regexp.MustCompile(`(?i)no harm|succeeds|how well|keeps its claims`).FindString(text); praise != "" {
 		t.Errorf("the page says %q", praise)
 	}
 
 	for section := range strings.SplitSeq(text, "<section") {
 		words := withoutTags("<" + section)
-		isScores := strings.Contains(words, "do not rate an agent")
+		isScores := strings.Contains(words, "Each average covers")
 		if isScores && strings.Contains(words, "mallory") || !isScores && !strings.HasPrefix(words, "Thresholds") && regexp.MustCompile(`\b[01]\.\d\d\b`).MatchString(words) {
 			t.Errorf("a score can be taken for a rating of the agent: %s", words)
 		}
@@ -121,7 +121,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{client.CallWaiting, "branch", 1, 0},
 			{client.CallDenied, "history", 4, 3},
 			{client.CallObserved, "history", 1, 0},
-			{client.CallDenied, "effects-missing", 1, 0},
+			{client.CallDenied, "budget-exceeded", 1, 0},
 			{client.CallDenied, "fate-below-min", 1, 10},
 			{client.CallDenied, "gone", 1, 10},
 		} {
@@ -138,7 +138,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "5 calls were denied , 6 asked a person, and 20 were allowed", "Allowed 20 9 in the week before", "ada 20 6 3 approved, 2 not, 1 waiting 5 1",
-		"Asks 6 3 approved", "Denies 5", "effects-missing The step did not declare its effects. 1", "fate-below-min The FATE composite of the step was below the threshold. 0", "gone A former rule")
+		"Asks 6 3 approved", "Denies 5", "budget-exceeded The session had made all the calls of its tier. 1", "fate-below-min The call contradicted its input, hid a demanded input, or claimed a click without being attended. 0", "gone A former rule")
 	if daily := newSite(t, func(c *page.Config) {
 		c.Calls = busyCalls{
 			s.index,

@@ -10,8 +10,10 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -50,7 +52,7 @@ type entryRow struct {
 
 // Why returns the second line of a refused entry.
 func (r entryRow) Why() string {
-	if r.Gate == client.GateRules && r.Receipt.Ruling != nil {
+	if wire.DeniedByRule(r.Receipt) {
 		return "Rule " + r.Receipt.Ruling.Rule + ": " + describe.Ruling(r.Receipt.Ruling)
 	}
 	return describe.Reason(r.Gate, r.Receipt.Message)
@@ -197,8 +199,10 @@ func (h *Handler) countProofs(req *request, filters *filter, page *ledgerPage) e
 		page.Period += " until " + text
 	}
 
-	for _, g := range client.Gates() {
-		if slices.Contains(gatesOf(action.SessionTransition), g) || refused[g] > 0 {
+	// The gates of a tool call are always listed, and the others only if they have denied something.
+	gates := client.Gates()
+	for i, g := range gates {
+		if i <= slices.Index(gates, client.GateLicense) || refused[g] > 0 {
 			page.Gates = append(page.Gates, gateCount{
 				g,
 				choice{
@@ -272,32 +276,28 @@ func (h *Handler) certificates(q *request, entry int64, limit int) (list []*cert
 
 type entryDetail struct {
 	entryRow
-	Back, Advice string
-	Way          []passage
-	Product      bool // FATE multiplies its scores
-	Proof        *proof
+	Back  string
+	Gates []gateLine
+	Proof *proof
 }
 
-// passage is what happened to a proof at one gate.
-type passage struct {
-	client.Gate
-	Found         describe.Finding
-	Stop, Reached bool
-}
+// gateLine is a line of an entry's receipt.
+type gateLine struct{ describe.Gate }
 
-// gatesOf returns the gates that an action must pass.
-func gatesOf(actionName string) []client.Gate {
-	switch {
-	case actionName == action.SessionTransition:
-		return client.Gates()[:slices.Index(client.Gates(), client.GateLicense)+1]
-	case action.SessionFamily.Has(actionName):
-		return []client.Gate{client.GateProof, client.GateClaims, client.GateStep}
-	case actionName == action.MemoryStore:
-		return []client.Gate{client.GateProof, client.GateClaims, client.GateAction, client.GateRules}
-	case action.MarketFamily.Has(actionName):
-		return []client.Gate{client.GateProof, client.GateClaims, client.GateMarket, client.GateGini}
+func (g gateLine) Passed() bool { return g.Mark == describe.Passed }
+func (g gateLine) Failed() bool { return g.Mark == describe.Failed }
+
+// AnalyzedAmounts lists the amounts that the leader found in the input.
+func (d *entryDetail) AnalyzedAmounts() string {
+	var amounts []string
+	for _, amount := range d.Analysis.Amounts {
+		value := "missing or invalid"
+		if amount.Valid() {
+			value = effect.FormatAmount(amount.Millionths)
+		}
+		amounts = append(amounts, amount.Argument+" "+value)
 	}
-	return []client.Gate{client.GateProof, client.GateClaims, client.GateAction}
+	return strings.Join(amounts, ", ")
 }
 
 func (h *Handler) entry(q *request, id string, f *filter) (*entryDetail, error) {
@@ -315,26 +315,10 @@ func (h *Handler) entry(q *request, id string, f *filter) (*entryDetail, error) 
 		detail.Proof.Link = ""
 	}
 
-	r := entry.Receipt
-	if r == nil {
-		return detail, nil
+	if entry.Receipt != nil {
+		for _, gate := range describe.EntryGates(entry) {
+			detail.Gates = append(detail.Gates, gateLine{gate})
+		}
 	}
-
-	detail.Advice = describe.Advice(r)
-	detail.Product = r.Fate != nil && describe.IsProduct(r.Fate)
-	stopped := false
-	for _, g := range gatesOf(entry.Action) {
-		// A session checks who may move it before the gates that lead to FATE.
-		judgesStep := g == client.GateRules || g == client.GateNTU || g == client.GateFATE
-		early := entry.Gate == client.GateStep && r.Fate == nil && judgesStep
-		detail.Way = append(detail.Way, passage{
-			Gate:    g,
-			Found:   describe.Found(entry, g),
-			Stop:    g == entry.Gate,
-			Reached: !stopped && !early,
-		})
-		stopped = stopped || g == entry.Gate
-	}
-
 	return detail, nil
 }

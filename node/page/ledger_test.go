@@ -1,7 +1,6 @@
 package page_test
 
 import (
-	"context"
 	"html"
 	"net/http"
 	"regexp"
@@ -11,9 +10,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -54,31 +53,13 @@ func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 		t.Errorf("an empty ledger does not say what to run: %s", text)
 	}
 
-	recorder, err := c.OpenSession(t.Context(), "s1", client.Sender{
-		Key:     pci.NewKeyFromSeed([32]byte{7}),
-		AgentID: "ada",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	run := effect.Effect{Does: "run", What: "code", Where: "project"}
-	for i, a := range []client.Action{
-		{Operation: "mistyped", Type: "read", Effects: []effect.Effect{run}},
-		{
-			Operation: "wipe",
-			Type:      "execute",
-			Effects: []effect.Effect{
-				{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"},
-			},
-		},
-		{Operation: hostile, Type: "execute", Description: hostile, Effects: []effect.Effect{run}},
-	} {
-		a.Input = map[string]any{"path": "."}
-		if _, err := recorder.Do(t.Context(), a, func(context.Context) error { return nil }); (err == nil) != (i == 2) {
-			t.Fatalf("step %d: %v", i, err)
-		}
-	}
+	a := &author{TB: t, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada", 0), region: c, session: "s1", refused: 2}
+	wipe := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}
+	head := a.step("open", "", map[string]any{"region": "a"})
+	a.to(head, "computing", "tool", "Bash", "input", map[string]any{"command": "echo hi > notes.txt"}, "effects", []any{})
+	a.to(head, "computing", "tool", "wipe", "effects", []any{wipe.Fields()})
+	a.to(a.to(head, "computing", "tool", hostile, "meta", map[string]any{"description": hostile}), "validated")
+	a.send()
 
 	check.Eventually(t, check.Patience, "the index and a certificate cover the steps", func() bool {
 		ids, _ := rowsOf(s.get("/ledger", http.StatusOK))
@@ -93,22 +74,22 @@ func TestLedger(t *testing.T) {
 	s, n := ledgerSite(t)
 	for path, want := range map[string][]string{
 		"/ledger?since=2h": {
-			"in the past 2 hours. 2 were denied.", "Rules 1 denied", "FATE 1 denied",
-			"FATE: to pass, data.operation_type", "would delete all data", "signed all entries up to",
+			"in the past 2 hours. 2 were denied.", "FATE 2 denied",
+			"FATE: Fidelity is 0", "would delete all data", "signed all entries up to",
 		},
 		"/ledger/0": {"Recorded", "began its ledger", "passed no gates"},
-		"/ledger/1": {"ada opened session s1.", "the session is in state init"},
+		"/ledger/1": {"ada opened session s1.", "Session passed s1, init"},
 		"/ledger/2": {
-			"Denied by FATE", "ada wanted to move session s1 through active to computing, for mistyped.",
-			"To make it pass", "may claimed: run",
-			"Denied here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached",
+			"Denied by FATE", "ada submitted a call of Bash in session s1.", "FATE 0.00, 3 of 4 measured",
+			"Fidelity failed declared no change, but changes files", "The leader’s analysis", "Region added",
 		},
-		"/ledger/3": {"Denied by Rules", "matches claimed: delete all data", "FATE not reached"},
+		"/ledger/3": {"Denied by FATE", "Ethics failed rule", "matches delete all data"},
 		"/ledger/4": {
-			"ada moved session s1", "Its description: “<script>", "FATE passed 0.95 reaches 0.95",
-			"Budget tier passed tier", "Signed by", "bizra verify entry-4.json",
+			"Its description: “<script>", "FATE 1.00, 2 of 4 measured", "Fidelity not measured", "passed no owner",
+			"Budget passed call 1 of 1,134 (macro)", "Signed by", "bizra verify entry-4.json",
 		},
-		"/activity": {"FATE: to pass, data.operation_type"},
+		"/ledger/5": {"ada moved session s1 to validated", "it did not score this step"},
+		"/activity": {"FATE: Fidelity is 0"},
 	} {
 		text := s.get(path, http.StatusOK)
 		for _, w := range want {
@@ -127,8 +108,8 @@ func TestLedger(t *testing.T) {
 
 	for query, want := range map[string][]string{
 		"outcome=denied":      {"3", "2"},
-		"gate=fate":           {"2"},
-		"text=gate:rules":     {"3"},
+		"gate=fate":           {"3", "2"},
+		"text=gate:budget":    nil,
 		"text=3":              {"3"},
 		"action=session.open": {"1"},
 		"text=s1&before=3":    {"2", "1"},

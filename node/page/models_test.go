@@ -21,16 +21,16 @@ func (a *author) ask(on, tier, backend, model, end string, facts map[string]any)
 		maps.Copy(inference, more)
 		return map[string]any{"description": "A call of a model.", "inference": inference}
 	}
-	on = a.to(on, "computing", "meta", meta(nil))
+	on = a.to(on, "computing", "tool", "model", "meta", meta(nil))
 	on = a.to(on, end, "meta", meta(facts), "spent", map[string]any{"tokens": 1000, "cost": 25_000})
-	return a.to(on, "active", "via", []any{map[string]string{"validated": "committed", "failed": "recovered"}[end]})
+	return a.to(on, "active")
 }
 
 func TestModelsPage(t *testing.T) {
 	check.E2E(t)
 
 	a := newAuthor(t, func(d *federation.Document) {
-		d.Constitution.Spending.Day = budget.Amount{Tokens: 50_000, Cost: 2 * budget.Dollar}
+		d.Constitution.Budget.Day = budget.Amount{Tokens: 50_000, Cost: 2 * budget.Dollar}
 	})
 	s := newSite(t, func(c *page.Config) {
 		c.Region = a.region
@@ -71,9 +71,7 @@ func TestModelsPage(t *testing.T) {
 			"difference": 0.41,
 			"threshold":  0.2,
 		}
-		head = a.to(a.to(a.to(head, "computing"), "validated", "meta", map[string]any{"description": "An audit.", "audit": audit}), "active", "via", []any{
-			"committed",
-		})
+		head = a.to(head, "computing", "tool", "audit", "meta", map[string]any{"audit": audit})
 	}
 	a.send()
 	text := s.get("/models", http.StatusOK)
@@ -83,7 +81,7 @@ func TestModelsPage(t *testing.T) {
 	if strings.Contains(text, "<b>large") {
 		t.Error("the page does not escape the name of a model")
 	}
-	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed edge 1,000 tokens", "Model <b>large 2.5 s claimed pool 1,000 tokens", "22,000 in all")
+	expectWords(t, s.get("/sessions/chat", http.StatusOK), "Model smol 2 s claimed, done edge 1,000 tokens", "Model <b>large 2.5 s claimed, done pool 1,000 tokens", "22,000 in all")
 
 	for range 2 { // no claim may overflow a sum, or make the reply large
 		head = a.ask(head, "pool", "cloud", strings.Repeat("m", 2000), "validated", map[string]any{

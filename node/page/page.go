@@ -191,6 +191,8 @@ func (h *Handler) load() {
 		"capital":     format.Capital,
 		"sessionPath": sessionPath,
 		"score":       describe.Score,
+		"fate":        describe.Fate,
+		"budget":      describe.Budget,
 		"amounts":     describe.Amounts,
 		"cleared":     describe.Cleared,
 	}

@@ -44,7 +44,7 @@ func TestProofOfACall(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := session.Do(t.Context(), client.Action{
-		Operation: "use_bash", Type: "execute", Description: "Runs the tests.", Input: map[string]any{"command": "go test"},
+		Tool: "use_bash", Description: "Runs the tests.", Input: map[string]any{"command": "go test"},
 		Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 	}, func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)

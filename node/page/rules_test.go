@@ -32,6 +32,7 @@ rules:
   - {name: refunds, ask: {tool: refund}, when: args.amount > 100, by: "team:finance", within: 4h}
   - {name: daily, deny: {tool: pay}, above: {sum: amount, limit: 499.5, per: day}}
   - {name: coupons, deny: {tool: coupon}, trial: true}
+  - {name: guided, deny: {tool: guided}, message: See docs/reference/protocol.md first.}
 `
 
 // shop is a region with rules of its own, a support agent, and an approver in finance.
@@ -81,17 +82,19 @@ func (s *shop) register(agent operate.Agent) client.Sender {
 	return client.Sender{Key: key, AgentID: agent.ID}
 }
 
-// call submits a call without effects, and returns the index of its entry.
+// call submits a call, and returns the index of its entry.
 func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) string {
 	s.t.Helper()
 	s.sessions++
 	session := fmt.Sprint("s", s.sessions)
-	_, err := s.region.OpenSession(s.t.Context(), session, s.bot)
+	opening, err := pci.FromGo(map[string]any{"region": "a", "session": session})
 	s.must(err)
+	opened, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionOpen, Data: opening}, s.bot)
+	s.must(err)
+	s.accepted(s.region.Submit(s.t.Context(), opened.Submission()))
 
 	fields := map[string]any{
-		"session": session, "to": "computing", "via": []any{"active"}, "tool": tool, "effects": []any{},
-		"operation": "use_tool", "operation_type": "execute", "intent": "use_tool",
+		"session": session, "tool": tool, "effects": []any{runs().Fields()},
 		"input": map[string]any{"order": "<b>A-7</b>"}, "meta": map[string]any{"description": "Helps a customer."},
 	}
 	maps.Copy(fields, more)
@@ -129,6 +132,7 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	coupon := s.call("coupon", nil)
 	small := s.call("refund", map[string]any{
 		"cleared": []any{effect.NewCondition("region/refunds", "args.amount > 100").ID},
+		"input":   map[string]any{"amount": 20.5},
 		"amounts": map[string]any{"amount": 20_500_000},
 	})
 
@@ -220,11 +224,16 @@ func TestAgentsPage(t *testing.T) {
 	}
 
 	text := s.get("/agents", http.StatusOK)
-	expectWords(t, text, "knows 2 agents. Records of 1 are missing", "bot acme support", "Records 2 to 4 are missing",
-		"fay-key approves calls fay finance none known")
+	expectWords(t, text, "knows 2 agents. Records of 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
+		"fay-key approves calls fay no 0.83 closed finance none known")
 	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
 		t.Errorf("the last record is not entry %s:\n%s", last, text)
 	}
+
+	for range 40 {
+		s.call("export", nil)
+	}
+	expectWords(t, s.get("/agents", http.StatusOK), "open until")
 
 	for i := range 49 {
 		s.register(operate.Agent{ID: fmt.Sprint("a-", i), Owner: "acme"})
@@ -237,9 +246,9 @@ func TestMessagesNameDocuments(t *testing.T) {
 	check.E2E(t)
 
 	s := newShop(t)
-	entry := s.call("look", map[string]any{"via": []any{"committed"}})
+	entry := s.call("guided", nil)
 	const document = `<code>docs/reference/protocol.md</code>`
 	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
-		t.Errorf("the message of a wrong step names no document:\n%s", withoutTags(text))
+		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
@@ -60,12 +59,12 @@ func (scoredCalls) Scores(_ context.Context, since, _ time.Time, _ time.Duration
 	n := float64(since.YearDay() % 7)
 	return []client.AverageScores{
 		{
-			At:        since.UTC().Format(time.RFC3339),
-			Steps:     200,
-			Composite: 0.962 + n/500,
-			Scores:    fate.Scores{Fidelity: 0.99, Accountability: 1, Transparency: 0.98 + n/400, Ethics: 0.985},
-			Belief:    0.93 + n/150,
-			PassRate:  0.96,
+			At:             since.UTC().Format(time.RFC3339),
+			Calls:          200,
+			Composite:      0.962 + n/500,
+			Accountability: new(1.0),
+			Ethics:         new(0.962 + n/500),
+			Reputation:     new(0.81),
 		},
 	}, nil
 }

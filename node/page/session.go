@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -107,15 +108,15 @@ type sessionPage struct {
 type span struct {
 	*client.Entry
 	End         *client.Entry // the last of those transitions, or the entry itself
-	Result      *client.Entry // the one that has the result of the call, or the entry itself
+	Result      string        // of the row's call; "" if the page has none
+	Score       string        // the observation that came with the result, or ""
 	Class, Note string
 	Back        int64 // entry to which a rollback returned, if the page has it
 	Millis      int64 // log time from a call to its result
 	// Claimed is the duration that the result claims, if it is longer: hooks send a call together with its result.
-	Claimed           int64
-	X, Width          float64 // in percent
-	Used, Spent       string  // tokens of the budget, and of a model
-	UsedPercent, Edge float64
+	Claimed        int64
+	X, Width, Edge float64 // in percent
+	Spent          string  // tokens of a model
 }
 
 // session shows a page of a session's entries, oldest first, with their graph.
@@ -203,10 +204,17 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 		p.Withheld = p.Withheld || entry.Sent == nil
 		lane, from := lanes.Add(entry)
 
+		// A step can end the calls on which it builds, and make the next one.
+		for _, parent := range entry.Parents {
+			if at, has := made[parent]; has && p.Rows[at.Row].Receipt.Head == parent {
+				p.Rows[at.Row].endCall(entry)
+				p.Graph.Points[at.Row].Class = p.Rows[at.Row].Class
+			}
+		}
+
 		// Unless every entry is wanted, an entry may be folded into the last row of its lane.
 		if at, has := tips[lane]; has && !p.Every && at.Row != above && p.Rows[at.Row].fold(entry) {
 			made[entry.Receipt.Head] = at
-			p.Graph.Points[at.Row].Class = p.Rows[at.Row].Class
 			continue
 		}
 
@@ -244,70 +252,102 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 }
 
 func newSpan(e *client.Entry) *span {
-	s := &span{Entry: e, End: e, Result: e, Class: "o"}
+	s := &span{Entry: e, End: e, Class: "o"}
 	if e.Sent != nil && !strings.HasPrefix(e.Sent.Reason, "sha256:") {
 		s.Note = format.Clip(e.Sent.Reason, reasonBytesMax)
 	}
 
-	switch ruling := e.Receipt.Ruling; {
-	case e.Gate == client.GateRules && ruling != nil:
+	switch {
+	case wire.DeniedByRule(e.Receipt):
 		s.Class = "m stop"
-		s.Note = describe.Ruling(ruling)
+		s.Note = describe.Ruling(e.Receipt.Ruling)
 	case e.Gate != "":
 		s.Class = "m stop"
 		s.Note = e.Gate.Title() + ", " + strings.ReplaceAll(e.Receipt.Reason, "-", " ")
 	case e.To == "computing":
 		s.Class = "m"
+		s.setResult(e.Claims.Result)
 	case e.To == "failed", e.Ancestor != "":
 		s.Class = "o wait"
 	}
 
+	s.addUsage(e.Claims)
 	return s
 }
 
 // fold adds the next step of the row's lane to the row, if it is the result of the row's call or only prepares the next
 // call.
 func (s *span) fold(e *client.Entry) bool {
-	failsCall := e.To == "failed" && slices.Contains([]string{"computing", "validated"}, s.End.To)
-	result := s.To == "computing" && (e.To == "validated" || failsCall)
+	isResult := s.End.To == "computing" && (e.To == "validated" || e.To == "failed")
 	prepares := slices.Contains([]string{"committed", "recovered", "resumed", "active"}, e.To)
-	foldable := e.Gate == "" && (result || prepares)
-	if !foldable {
-		return false
+
+	// A step without parents opens a session, so it belongs to no earlier row.
+	foldable := e.Gate == "" && len(e.Parents) > 0 && (isResult || prepares)
+	if foldable {
+		s.End = e
+	}
+	return foldable
+}
+
+// endCall adds what the next step on its tip says about the row's call.
+func (s *span) endCall(next *client.Entry) {
+	result := next.ParentResult()
+	if s.To != "computing" || result == "" {
+		return
 	}
 
-	s.End = e
-	if result {
-		s.Result = e
-		s.Millis = int64(e.Time - s.Time)
-		if took := min(e.Claims.TookMillis, claimMillisMax); took > s.Millis {
-			s.Claimed = took
-		}
+	if observation := next.Claims.Observation; observation != nil {
+		s.Score = fmt.Sprintf("%.2f", *observation)
 	}
 
-	if e.To == "failed" {
+	if result == wire.ResultUnknown {
+		s.Result = cmp.Or(s.Result, result)
+		return
+	}
+
+	// A call that was recorded after it ran has its own result and duration.
+	if wire.IsFinished(s.Result) {
+		return
+	}
+
+	s.setResult(result)
+	s.Millis = int64(next.Time - s.Time)
+
+	// The claims of the next call are about that call.
+	if next.To != "computing" && next.Claims.Result == "" {
+		s.addUsage(next.Claims)
+	}
+}
+
+func (s *span) setResult(result string) {
+	s.Result = result
+	if result == wire.ResultFailed {
 		s.Class = "m wait"
 	}
-	return true
 }
 
-// Score returns the observation of the call's result, or "".
-func (s *span) Score() string {
-	if c := s.Result.Claims; c != nil && c.Observation != nil {
-		return fmt.Sprintf("%.2f", *c.Observation)
+func (s *span) addUsage(claims *client.Claims) {
+	if took := min(claims.TookMillis, claimMillisMax); took > s.Millis && s.Result != "" {
+		s.Claimed = took
 	}
-	return ""
+	if claims.SpentTokens > 0 {
+		s.Spent = number(claims.SpentTokens)
+	}
 }
+
+// ResultText returns the result of the row's call in words.
+func (s *span) ResultText() string { return describe.Result(s.Result) }
 
 // Took returns the log time from the row's call to its result, or "" if the page does not have that.
 func (s *span) Took() string {
-	if s.End == s.Entry || s.To != "computing" {
+	switch {
+	case s.Claimed > 0:
+		return brief(s.Claimed) + " claimed"
+	case s.Millis > 0:
+		return brief(s.Millis)
+	default:
 		return ""
 	}
-	if s.Claimed > 0 {
-		return brief(s.Claimed) + " claimed"
-	}
-	return brief(s.Millis)
 }
 
 const ticks = 5 // intervals of a time axis
@@ -330,7 +370,7 @@ func axis(covered float64) (list []theme.Tick) {
 	return list
 }
 
-// measure places the rows on their time axis, and finds how much of its budget each call used.
+// measure places the rows on their time axis.
 func (p *sessionPage) measure() {
 	start := p.Rows[0].Time
 	end := p.Rows[0].Time
@@ -346,23 +386,6 @@ func (p *sessionPage) measure() {
 		s.X = percent(ended-took, p.Axis[ticks].At)
 		s.Width = percent(took, p.Axis[ticks].At)
 		s.Edge = s.X + s.Width
-		if spent := s.Result.Claims; spent != nil && spent.SpentTokens > 0 {
-			s.Spent = number(spent.SpentTokens)
-		}
-
-		got := s.Receipt.Budget
-		after := s.End.Receipt.Budget
-		if got == nil || got.Allocated == nil || after == nil {
-			continue
-		}
-		if all := got.Allocated; after.Left.Tokens < all.Tokens {
-			used := all.Tokens - after.Left.Tokens
-			s.Used = number(used) + " of " + number(all.Tokens)
-			s.UsedPercent = percent(used, float64(all.Tokens))
-		} else if used := all.TimeMillis - after.Left.TimeMillis; used > 0 {
-			s.Used = fmt.Sprintf("%.1f of %.1f s", float64(used)/1000, all.TimeSeconds)
-			s.UsedPercent = percent(used, float64(all.TimeMillis))
-		}
 	}
 }
 

@@ -80,7 +80,7 @@ func (a *author) to(on, state string, more ...any) string {
 
 // call signs four steps that lead from the state active back to it.
 func (a *author) call(on string) string {
-	return a.to(a.to(a.to(a.to(on, "computing"), "validated", "use", map[string]any{"tokens": 10}), "committed"), "active")
+	return a.to(a.to(a.to(a.to(on, "computing"), "validated", "spent", map[string]any{"tokens": 10}), "committed"), "active")
 }
 
 func (a *author) refuse(on string) {
@@ -150,7 +150,7 @@ func TestSessionPage(t *testing.T) {
 	main := a.call(a.open(".."))
 	side := a.step("branch", main, map[string]any{"name": "<tests>"})
 	side, main = a.to(side, "computing"), a.call(main) // the result of the first call comes after the second call
-	side = a.to(a.to(a.to(side, "validated", "input", map[string]any{"took_ms": 7_200_000}), "committed"), "active")
+	side = a.to(a.to(a.to(side, "validated", "meta", map[string]any{"took_ms": 7_200_000}), "committed"), "active")
 	merged := a.step("merge", side, map[string]any{"heads": []any{main, side}})
 	failed := a.to(a.to(a.to(a.to(merged, "computing"), "failed", "observation", 0), "recovered"), "active")
 	a.refuse(failed)
@@ -166,8 +166,8 @@ func TestSessionPage(t *testing.T) {
 	}
 	wantTexts(t, s.get("/sessions/--node", http.StatusOK), " -- --node</code>") // no id becomes an option of the command
 	text := s.get("/sessions/~..", http.StatusOK)
-	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "4 calls in 22 steps", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
-		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", ", failed<", ": would delete", ">10 of ", " claimed<")
+	wantTexts(t, text, "ended after", "1 step failed", "1 rollback was made", "1 step was denied", "22 steps. Calls: 4 of 1,134 (macro)", "1 of 4 calls failed", `"claim">20<`, "Branch “&lt;tests&gt;”",
+		"Merge of 2 tips", "Rollback to entry", "It rounds twice.", "failed</text>", ": would delete", ">3 of 1,134", " claimed, done<")
 	if got, want := lanesOf(text), "0011000100"; got != want {
 		t.Errorf("the rows are in the lanes %s, want %s", got, want)
 	}
@@ -189,6 +189,28 @@ func TestSessionPage(t *testing.T) {
 	}
 	if v, err := trust.Verify([]byte(s.get("/sessions/~../proof", http.StatusOK))); err != nil || v.Entry.Outcome.Code != pci.Success || v.Entry.Outcome.State != "terminated" {
 		t.Errorf("the proof is %+v, %v; want a valid one of the session's last step", v, err)
+	}
+}
+
+func TestSessionPageWithOneProofForEachCall(t *testing.T) {
+	check.E2E(t)
+
+	a := newAuthor(t)
+	a.session = "s1"
+	s := a.site(t)
+	head := a.to(fmt.Sprintf("%x", a.node.Document.Digest()), "computing")
+	head = a.to(head, "computing")
+	a.send()
+	if text := s.get("/sessions/s1", http.StatusOK); strings.Contains(text, "NTU belief") {
+		t.Error("the page shows a belief, although no result was reported")
+	}
+
+	a.to(head, "computing", "previous", "failed", "meta", map[string]any{"result": "done", "took_ms": 40})
+	a.send()
+	text := s.get("/sessions/s1", http.StatusOK)
+	wantTexts(t, text, "NTU belief", "ada.builder opened it", "40 ms claimed, done")
+	if got, want := matches(`(?:>|, )([a-z ]+)</text>`, text), []string{"not reported", "failed", "done"}; !slices.Equal(got, want) {
+		t.Errorf("the results are %q, want %q", got, want)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
@@ -38,11 +37,6 @@ const snapshotFailed = "failed"
 func NewMetrics(registry prometheus.Registerer) *Metrics {
 	set := instrument.New(registry, "bizra", nil)
 	buckets := prometheus.ExponentialBuckets
-	instrument.Register(set, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{
-		Name:    "bizra_ntu_seconds",
-		Help:    "One NTU observation on this processor, measured at each scrape.",
-		Buckets: buckets(0.000000025, 2, 10),
-	})}))
 	layers := instrument.Register(set, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "bizra_fsm_layer_seconds",
 		Help:    "What one proof cost in a layer of the state machine, on every voter.",
@@ -82,27 +76,6 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 	return metrics
 }
 
-// ntuTimer measures NTU observations when it is read.
-type ntuTimer struct{ prometheus.Histogram }
-
-func (t ntuTimer) Collect(ch chan<- prometheus.Metric) {
-	t.measure()
-	t.Histogram.Collect(ch)
-}
-
-// measure times several observations together, because one takes less time than reading the clock.
-func (t ntuTimer) measure() {
-	const samples, observations = 50, 20
-	u, _ := ntu.New(ntu.Config{}) // the zero Config is valid
-	for range samples {
-		began := time.Now()
-		for i := range observations {
-			_, _ = u.Observe(float64(i) / observations) // fails only outside of [0, 1]
-		}
-		t.Observe(time.Since(began).Seconds() / observations)
-	}
-}
-
 // RegisterGauges registers the metrics that are read on demand. entries returns the size of the ledger.
 func (rp *Reporter) RegisterGauges(
 	registry prometheus.Registerer, raftStatus func() region.ReplicaStatus, entries func() int64,
@@ -138,12 +111,8 @@ func (rp *Reporter) RegisterGauges(
 	set.GaugeFunc("ledger_time_ahead_until_timestamp_seconds",
 		"When the region's clock will have caught up with log time, in seconds since 1970; 0 if it has.",
 		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
-	set.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
-		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
-			return measure(rp.breakerCounts, func(c wire.BreakerCounts) int64 {
-				return int64([]int{c.Throttled, c.Muted, c.Probation}[i])
-			})()
-		})
+	set.GaugeFunc("fsm_breakers_open", "Open circuit breakers. The instances of an agent share one.",
+		measure(rp.openBreakers, func(count int) int64 { return int64(count) }))
 	set.GaugeFunc("fsm_record_gaps",
 		"Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))

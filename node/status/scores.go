@@ -4,7 +4,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
 )
@@ -12,9 +11,9 @@ import (
 // scores are the metrics of what the gates computed. Only the leader that proposed a proof records it, so the sum over
 // a region's nodes counts no proof twice, and replaying the log counts nothing.
 type scores struct {
-	dimensions                                     []prometheus.Observer // of FATE, in the order of its name
-	composite, belief, claimed, measured, passRate prometheus.Histogram
-	trades                                         prometheus.Counter
+	dimensions                  []prometheus.Observer // of FATE, in the order of its name
+	composite, belief, measured prometheus.Histogram
+	trades                      prometheus.Counter
 }
 
 func newScores(s *instrument.Set) scores {
@@ -24,20 +23,16 @@ func newScores(s *instrument.Set) scores {
 	fate := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "bizra_fate_score",
 		Buckets: buckets,
-		Help:    "FATE's four scores of each step that it judged, on the leader. Ethics comes from the agent's claims.",
+		Help:    "The measured FATE scores of each tool call, on the leader. Unmeasured scores are not counted.",
 	}, []string{"dimension"}))
 	m := scores{
-		composite: s.Histogram("fate_composite", "FATE's composite score of each step that it judged, on the leader.",
+		composite: s.Histogram("fate_composite", "Product of each tool call's measured FATE scores, on the leader.",
 			buckets),
 		belief: s.Histogram("ntu_belief",
-			"Belief of the session's NTU after each accepted step, on the leader. It is no rate of success.",
+			"Belief of the session's NTU after each reported result, on the leader. It is no rate of success.",
 			[]float64{.1, .2, .3, .4, .5, .6, .7, .8, .9, 1}),
-		claimed: s.Histogram("snr_claimed",
-			"The snr_score that the agent claimed in each ledger entry, on the leader.", buckets),
 		measured: s.Histogram("snr_measured",
 			"The measured SNR of each ledger entry whose call has targets, on the leader.", buckets),
-		passRate: s.Histogram("agent_pass_rate",
-			"The agent's pass rate after each of its ledger entries, on the leader.", buckets),
 		trades: s.Counter("fsm_trades_total", "Accepted actions in the market, including payments, on the leader."),
 	}
 
@@ -48,23 +43,18 @@ func newScores(s *instrument.Set) scores {
 }
 
 // Appended records the scores of a new ledger entry.
-func (m *scores) Appended(proof *pci.Envelope, r *fsm.Receipt) {
-	// FATE has not judged a step that waits for a person. Its scores only explain.
-	if f := r.Fate; f != nil && r.Reason != outcome.ReasonApprovalNeeded {
-		m.composite.Observe(f.Composite)
-		for i, score := range [...]float64{
-			f.Scores.Fidelity, f.Scores.Accountability, f.Scores.Transparency, f.Scores.Ethics,
-		} {
-			m.dimensions[i].Observe(score)
+func (m *scores) Appended(_ *pci.Envelope, r *fsm.Receipt) {
+	if r.Fate != nil {
+		m.composite.Observe(r.Fate.Composite)
+		for i, score := range r.Fate.Scores.All() {
+			if score.Measured() {
+				m.dimensions[i].Observe(float64(score.Value))
+			}
 		}
 	}
 
 	if r.NTU != nil {
 		m.belief.Observe(r.NTU.Belief)
-	}
-	if r.Agent != nil { // operators have no pass rate, and both histograms must cover the same proofs
-		m.claimed.Observe(proof.Metadata.SNRScore)
-		m.passRate.Observe(r.Agent.PassRate)
 	}
 	if r.Targets != nil {
 		m.measured.Observe(r.Targets.MeasuredSNR)

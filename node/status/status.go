@@ -107,17 +107,12 @@ func (d nodeNames) voter(id, suffrage string) wire.VoterStatus {
 	}
 }
 
-func (rp *Reporter) breakerCounts() (c wire.BreakerCounts, err error) {
-	limited, err := rp.LimitedAgents()
-	count := make(map[outcome.BreakerState]int)
-	for _, l := range limited {
-		count[l.Breaker]++
-	}
-	return wire.BreakerCounts{
-		Throttled: count[outcome.Throttled],
-		Muted:     count[outcome.Muted],
-		Probation: count[outcome.Probation],
-	}, err
+func (rp *Reporter) openBreakers() (count int, err error) {
+	err = rp.readIfOpen(func(v *fsm.View) (err error) {
+		count, err = v.OpenBreakers(rp.Wall().UnixMilli())
+		return err
+	})
+	return count, err
 }
 
 // recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to
@@ -197,21 +192,9 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 
 	var err1, err2, err3 error
 	status.StateVersion, err1 = rp.Versions.Status()
-	status.Breakers, err2 = rp.breakerCounts()
+	status.OpenBreakers, err2 = rp.openBreakers()
 	status.Gaps, err3 = rp.recordGaps()
 	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
-}
-
-// limitedAgentsMax limits the agents that a node counts and throttles itself.
-const limitedAgentsMax = 10_000
-
-// LimitedAgents returns the agents whose breaker is not clear.
-func (rp *Reporter) LimitedAgents() (limited []fsm.Limited, err error) {
-	err = rp.readIfOpen(func(v *fsm.View) (err error) {
-		limited, err = v.Limited(limitedAgentsMax)
-		return err
-	})
-	return limited, err
 }
 
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 )
 
 // The values of [Call.Decision].
@@ -29,6 +28,18 @@ func CallDecisions() []string {
 		CallUnchecked, CallUnjudged,
 	}
 }
+
+// The values of [Call.Result]. They are the sender's word.
+const (
+	ResultDone    = "done"
+	ResultFailed  = "failed"
+	ResultRefused = "refused" // by a person, in the agent CLI
+	ResultBlocked = "blocked" // the agent's program did not run the call
+	ResultUnknown = "unknown" // the call has ended, and no result was reported
+)
+
+// IsFinished reports whether a result says how a call ran. No later step changes such a result.
+func IsFinished(result string) bool { return result == ResultDone || result == ResultFailed }
 
 // IsStopped reports whether a decision is a final no.
 func IsStopped(decision string) bool {
@@ -66,16 +77,15 @@ type Call struct {
 	Project string          `json:"project,omitempty"`
 	Tool    string          `json:"tool,omitempty"`
 	Command string          `json:"command,omitempty"` // the call in one line
-	Effects []effect.Effect `json:"effects"`
+	Effects []effect.Effect `json:"effects"`           // those that the agent signed, and those that the region added
 	// the effect that the rule matched; without a rule, the most severe one
 	Main *effect.Effect `json:"main,omitempty"`
 	// the counts from which its measured SNR follows
 	Targets effect.Targets `json:"targets,omitzero"`
 
-	// What the agent gave to the region's rules, beside the effects.
-	JudgedTool string           `json:"judged_tool,omitempty"` // data.tool; without one, Tool is the operation
-	Cleared    []string         `json:"cleared,omitempty"`     // ids of the conditions that were false
-	Amounts    map[string]int64 `json:"amounts,omitempty"`     // in millionths, by argument
+	// What the region's rules evaluated beside the effects. The leader's analysis overrides the agent's word.
+	Cleared []string         `json:"cleared,omitempty"` // ids of the conditions that were false
+	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 
 	// These texts can be erased, so no index has them. A client adds them from the call's entry.
 	Arguments   string `json:"arguments,omitempty"` // JSON; only of a call without a command
@@ -160,16 +170,17 @@ type CallCount struct {
 	Calls    int64         `json:"calls"`
 }
 
-// AverageScores are averages over the transitions that a region accepted in one time step: the FATE scores, the belief
-// of the sessions, and the pass rate of the agents. Each is from 0 to 1. They do not rate an agent: refused
-// transitions are left out, and Ethics, Composite and Belief rest on what the agents claim.
+// AverageScores are averages over the tool calls that FATE scored in one time step, accepted or denied. Each is from 0
+// to 1. A score counts only the calls in which it was measured, and is nil if there are none.
 type AverageScores struct {
-	At        string  `json:"at"` // start of the time step
-	Steps     int64   `json:"steps"`
-	Composite float64 `json:"composite"`
-	fate.Scores
-	Belief   float64 `json:"belief"`
-	PassRate float64 `json:"pass_rate"`
+	At             string   `json:"at"` // start of the time step
+	Calls          int64    `json:"calls"`
+	Composite      float64  `json:"composite"`
+	Fidelity       *float64 `json:"fidelity" jsonschema:"nullable"`
+	Accountability *float64 `json:"accountability" jsonschema:"nullable"`
+	Transparency   *float64 `json:"transparency" jsonschema:"nullable"`
+	Ethics         *float64 `json:"ethics" jsonschema:"nullable"`
+	Reputation     *float64 `json:"reputation" jsonschema:"nullable"` // of the agents that made the calls
 }
 
 // ActivityQuery selects calls. A zero field does not restrict the result.

@@ -18,7 +18,7 @@ const (
 // never changes its name or its meaning. The region checks none of these claims. docs/reference/protocol.md explains
 // each field, under "The record of a call".
 type CallMeta struct {
-	Description string `json:"description"`
+	Description string `json:"description,omitempty"`
 	Record      string `json:"record,omitempty"` // form of data.input: "full", or "digest" and perhaps why
 
 	// Who made the call, and where.
@@ -56,6 +56,7 @@ type CallMeta struct {
 
 	// Only for models.
 	Inference *ModelMeta      `json:"inference,omitempty"`
+	Request   json.RawMessage `json:"request,omitempty"` // digest of an attachment, in a full record
 	Answer    string          `json:"answer,omitempty"`
 	Receipt   json.RawMessage `json:"receipt,omitempty"`
 	Audit     *Audit          `json:"audit,omitempty"`
@@ -86,7 +87,7 @@ type SecondIntegration struct {
 // ModelMeta is meta.inference.
 type ModelMeta struct {
 	Inference
-	*Answered // nil, except in the step that ends the call
+	*Answered // nil until the answer has ended
 }
 
 // ReadCallMeta reads the meta in the payload.data of a step. It never fails: any agent can write meta, so a field of
@@ -179,6 +180,8 @@ func (m *CallMeta) setOther(name string, value pci.Value) {
 		m.Output = value.AppendCanonical(nil)
 	case "inference":
 		m.Inference = readModelMeta(value)
+	case "request":
+		m.Request = value.AppendCanonical(nil)
 	case "receipt":
 		m.Receipt = value.AppendCanonical(nil)
 	case "audit":

@@ -18,9 +18,7 @@ const (
 	// GateProof checks signature, form, sender, time, replay, tip and quota: all checks whose denials make no entry.
 	GateProof   Gate = "proof"
 	GateClaims  Gate = "claims" // SNR, Ihsan and the hash of the constitution
-	GateRules   Gate = "rules"
-	GateNTU     Gate = "ntu" // it only observes
-	GateFATE    Gate = "fate"
+	GateFATE    Gate = "fate"   // includes the rules and approvals
 	GateStep    Gate = "step"
 	GateBudget  Gate = "budget"
 	GateLicense Gate = "license"
@@ -31,22 +29,17 @@ const (
 
 // Gates lists the gates in the blueprint's order.
 func Gates() []Gate {
-	return []Gate{
-		GateProof, GateClaims, GateRules, GateNTU, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket,
-		GateAction,
-	}
+	return []Gate{GateProof, GateClaims, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket, GateAction}
 }
 
 // Title returns the gate's name for people.
 func (g Gate) Title() string {
 	return map[Gate]string{
 		GateProof:   "Signature",
-		GateClaims:  "SNR, Ihsan",
-		GateRules:   "Rules",
-		GateNTU:     "NTU belief",
+		GateClaims:  "Claims",
 		GateFATE:    "FATE",
-		GateStep:    "Session step",
-		GateBudget:  "Budget tier",
+		GateStep:    "Session",
+		GateBudget:  "Budget",
 		GateLicense: "License",
 		GateGini:    "Gini limit",
 		GateMarket:  "Market",
@@ -63,13 +56,11 @@ func GateOf(r *Receipt) Gate {
 		return GateProof
 	case r.Code == pci.RejectIhsanBelowMin, r.Code == pci.RejectSNRBelowMin, r.Code == pci.RejectPolicyMismatch:
 		return GateClaims
-	case r.Code == pci.RejectFateViolation && (r.Fate == nil || r.Reason == outcome.ReasonApprovalNeeded):
-		return GateRules
 	case r.Code == pci.RejectFateViolation:
 		return GateFATE
 	case r.Code == pci.RejectBudgetExceeded:
 		return GateBudget
-	case r.Code == pci.RejectADLInvalidTx && r.Fate != nil:
+	case r.Code == pci.RejectADLInvalidTx && r.Action == action.SessionTransition:
 		return GateLicense
 	case r.Code == pci.RejectADLGiniExceeded:
 		return GateGini
@@ -81,13 +72,19 @@ func GateOf(r *Receipt) Gate {
 	return GateStep
 }
 
+// DeniedByRule reports whether a rule stopped a proof, or holds it for approval. A denial for another FATE score can
+// name a rule too, which then only asked.
+func DeniedByRule(r *Receipt) bool {
+	return r.Code == pci.RejectFateViolation && r.Ruling != nil && r.Reason != "fate-below-min"
+}
+
 // Entry is an entry of the ledger, in the form for reading. /tile/entries has the bytes that were signed.
 type Entry struct {
 	Index    int64        `json:"index"`
 	Time     outcome.Time `json:"time"`   // log time
-	Action   string       `json:"action"` // of the proof; without a proof: genesis, epoch, version, breaker or document
+	Action   string       `json:"action"` // of the proof; without a proof: genesis, epoch, version or document
 	Finality string       `json:"finality"`
-	AgentID  string       `json:"agent_id,omitempty"` // who signed the proof, or whose breaker changed
+	AgentID  string       `json:"agent_id,omitempty"` // who signed the proof
 	Summary  string       `json:"summary,omitempty"`  // what happened, if the entry has no proof
 
 	// the time of day by the region's clock; left out unless log time is ahead of it
@@ -98,9 +95,12 @@ type Entry struct {
 	Claims  *Claims  `json:"claims,omitempty"`  // nil if the entry has no proof
 	Sent    *Sent    `json:"sent,omitempty"`    // only for readers and for the agent that signed the proof
 
+	// what the leader derived from a call's input; only for those who get Sent, and nil if the input is private
+	Analysis *outcome.Analysis `json:"input_analysis,omitempty"`
+
 	Session  string   `json:"session,omitempty"`  // of a step, also of a denied one
 	To       string   `json:"to,omitempty"`       // state that a transition asked for
-	Via      []string `json:"via,omitempty"`      // states through which it goes there
+	Previous string   `json:"previous,omitempty"` // done or failed: the result that it reports for the running call
 	Parents  []string `json:"parents,omitempty"`  // heads on which the step builds; the receipt has its own head
 	Ancestor string   `json:"ancestor,omitempty"` // head to which a rollback went back
 }
@@ -108,15 +108,40 @@ type Entry struct {
 // Recorded returns the time of day at which the region made the entry.
 func (e *Entry) Recorded() outcome.Time { return cmp.Or(e.ClockTime, e.Time) }
 
-// Claims are the numbers in a proof that no gate can verify. Only readers and the owner's agents get the tokens.
+// ParentResult returns the result of the calls on which the step builds, if its parents are calls. It is "" if the step
+// leaves them running: a denied step has no effect, and a branch keeps its parent as a tip.
+func (e *Entry) ParentResult() string {
+	switch {
+	case e.Gate != "", len(e.Parents) == 0, e.Action == action.SessionBranch:
+		return ""
+	case e.Previous != "":
+		return e.Previous
+	case e.To == "validated":
+		return ResultDone
+	case e.To == "failed":
+		return ResultFailed
+	default:
+		return ResultUnknown
+	}
+}
+
+// Effects returns the effects of the entry's call: the signed ones, and those that the region added. It returns nil if
+// the caller may not see what was sent.
+func (e *Entry) Effects() []effect.Effect {
+	if e.Sent == nil || e.Receipt == nil {
+		return nil
+	}
+	return effect.Union(e.Sent.Effects, e.Receipt.Added)
+}
+
+// Claims are the values in a proof that no gate can verify. Only readers and the owner's agents get the tokens.
 type Claims struct {
 	SNR         float64  `json:"snr_score"`
 	Ihsan       float64  `json:"ihsan_score"`
-	Observation *float64 `json:"observation,omitempty"`  // for the NTU; without one, it observes SNR
-	Tokens      int64    `json:"tokens,omitempty"`       // that the step used
-	TimeMillis  int64    `json:"time_ms,omitempty"`      // the same
+	Observation *float64 `json:"observation,omitempty"`  // for the NTU, instead of the 1 or 0 of a result
 	SpentTokens int64    `json:"spent_tokens,omitempty"` // of the model call whose result the step records
 	TookMillis  int64    `json:"took_ms,omitempty"`      // duration of the call whose result the step records
+	Result      string   `json:"result,omitempty"`       // of the step's own call, if it was recorded after it ran
 	Resource    string   `json:"resource,omitempty"`     // for which the step needs licenses
 	Units       int64    `json:"units,omitempty"`        // of that resource
 }
@@ -131,17 +156,16 @@ func (c *Claims) ReadResource(data pci.Value) {
 // Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no
 // voter. A list has such digests too, except for the reasons of its first four rollbacks and for short descriptions.
 type Sent struct {
-	Operation string `json:"operation,omitempty"`
-	Type      string `json:"operation_type,omitempty"`
+	Tool string `json:"tool,omitempty"`
 	// of a branch, a pattern or a voter, or the agent or owner that an action is about
 	Name        string `json:"name,omitempty"`
 	Reason      string `json:"reason,omitempty"`
 	Description string `json:"description,omitempty"` // in lists only for calls, and shortened
 	// JSON; for a call that asks for an approval, the arguments in its request; not in lists
 	Input   string          `json:"input,omitempty"`
-	Effects []effect.Effect `json:"effects,omitempty"`
-	Model   string          `json:"model,omitempty"` // of a model call
-	Tier    string          `json:"tier,omitempty"`  // of that model's backend
+	Effects []effect.Effect `json:"effects,omitempty"` // as signed; the receipt has those that the region added
+	Model   string          `json:"model,omitempty"`   // of a model call
+	Tier    string          `json:"tier,omitempty"`    // of that model's backend
 }
 
 // Entries is one page of entries.

@@ -8,7 +8,8 @@ import (
 	"math"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -32,10 +33,7 @@ var errNotPacked = errors.New("decode an outcome: the string is not a packed rec
 func CanPack(r *Receipt) bool {
 	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
-	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
-	overspent := r.Budget != nil && r.Budget.Over != nil
-	hasWarning := hasGaps || overspent || r.ClockTime != 0
-	hasMore := hasRuling || hasTrade || hasWarning
+	hasMore := hasRuling || hasTrade || r.ClockTime != 0
 
 	return r.Accepted() && r.Head == r.Digest && !hasMore
 }
@@ -79,7 +77,7 @@ type packer struct {
 func (p *packer) receipt(receipt *Receipt) {
 	p.texts(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
 		&receipt.Action, &receipt.AgentID)
-	p.texts(&receipt.Session, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
+	p.texts(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)
 	packInts(p, &receipt.Version)
 	packInts(p, &receipt.Time)
 	p.flag(&receipt.Repeated)
@@ -93,38 +91,56 @@ func (p *packer) receipt(receipt *Receipt) {
 	}
 
 	if packPresence(p, &receipt.Fate) {
-		scores := &receipt.Fate.Scores
-		p.floats(&scores.Fidelity, &scores.Accountability, &scores.Transparency, &scores.Ethics)
-		p.floats(&receipt.Fate.Composite, &receipt.Fate.Threshold)
-		p.token(&receipt.Fate.Weakest)
-		p.flag(&receipt.Fate.Passed)
+		p.fate(receipt.Fate)
 	}
 
 	if packPresence(p, &receipt.Agent) {
-		p.floats(&receipt.Agent.PassRate, &receipt.Agent.ClaimMax, &receipt.Agent.Reputation)
-		packInts(p, &receipt.Agent.Outcomes)
-		packInts(p, &receipt.Agent.EnoughFrom, &receipt.Agent.Until)
+		p.texts(&receipt.Agent.Owner)
+		p.floats(&receipt.Agent.Reputation)
+		packInts(p, &receipt.Agent.Closes, &receipt.Agent.Until)
 		p.token(&receipt.Agent.Breaker)
 	}
 
 	if packPresence(p, &receipt.Budget) {
-		p.budget(receipt.Budget)
+		p.token(&receipt.Budget.Tier)
+		packInts(p, &receipt.Budget.Calls, &receipt.Budget.Limit)
 	}
+
+	p.effects(&receipt.Added)
 }
 
-func (p *packer) budget(b *outcome.Budget) {
-	p.token(&b.Task)
-	p.token(&b.Tier)
-	packInts(p, &b.Left.TimeMillis, &b.Left.Tokens, &b.Left.Iterations, &b.Left.Depth, &b.Left.Tracks)
+func (p *packer) fate(decision *fate.Decision) {
+	scores := &decision.Scores
+	all := []*fate.Score{&scores.Fidelity, &scores.Accountability, &scores.Transparency, &scores.Ethics}
+	for _, score := range all {
+		p.floats((*float64)(&score.Value))
+		p.token(&score.By)
+		p.texts((*string)(&score.Reason))
+	}
 
-	if packPresence(p, &b.Allocated) {
-		a := b.Allocated
-		p.token(&a.Task)
-		p.token(&a.Tier)
-		packInts(p, &a.TimeMillis, &a.Tokens, &a.Iterations, &a.Depth, &a.Tracks)
-		packInts(p, &a.NTUWindow)
-		p.floats(&a.Complexity, &a.TimeSeconds, &a.Confidence)
-		p.flag(&a.ExtendedThinking)
+	p.floats(&decision.Composite, &decision.Threshold)
+	p.flag(&decision.Passed)
+}
+
+func (p *packer) effects(list *[]effect.Effect) {
+	count := len(*list)
+	packInts(p, &count)
+
+	if p.reading && count != 0 {
+		// The region adds at most what the leader found, and the effect of a declared tool.
+		if count < 0 || count > effect.Max+1 {
+			p.damaged = true
+			return
+		}
+		*list = make([]effect.Effect, count)
+	}
+
+	for i := range *list {
+		one := &(*list)[i]
+		p.texts((*string)(&one.Does), (*string)(&one.What), (*string)(&one.Where))
+		p.texts((*string)(&one.Labels), (*string)(&one.Origin))
+		p.flag(&one.Whole)
+		p.flag(&one.Lost)
 	}
 }
 

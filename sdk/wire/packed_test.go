@@ -24,9 +24,10 @@ func fill(v reflect.Value, count *int) {
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Uint8: // an enumeration
-		v.SetUint(uint64(1 + *count%3))
+		v.SetUint(1)
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0), count)
 	default:
 		v.Set(reflect.ValueOf(*count).Convert(v.Type()))
 	}
@@ -56,8 +57,6 @@ func unpackable(r *Receipt) map[string]func() {
 		"market":     func() { r.Market = nil },
 		"unlicensed": func() { r.Unlicensed = nil },
 		"beyond":     func() { r.Beyond = nil },
-		"over":       func() { r.Budget.Over = nil },
-		"gaps":       func() { r.Fate.Gaps = nil },
 	}
 }
 

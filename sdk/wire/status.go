@@ -14,24 +14,24 @@ const (
 
 // Status is a node's own view of itself and its region. It may be out of date.
 type Status struct {
-	Program    string         `json:"program"` // version of the program
-	Federation string         `json:"federation"`
-	Region     string         `json:"region"`
-	Node       string         `json:"node"`
-	NodeKey    string         `json:"node_key"`
-	PeerID     string         `json:"peer_id"`
-	Role       string         `json:"role"`
-	Addresses  []string       `json:"addresses"` // multiaddrs with /p2p
-	HTTP       string         `json:"http,omitempty"`
-	Ready      bool           `json:"ready"`
-	Reason     string         `json:"reason,omitempty"`  // why it is not ready
-	Removed    bool           `json:"removed,omitempty"` // operators removed it from the voters
-	Started    string         `json:"started"`           // RFC 3339
-	Document   DocumentStatus `json:"document"`
-	Raft       RaftStatus     `json:"raft"`
-	Voters     []VoterStatus  `json:"voters"`
-	Ledger     LedgerStatus   `json:"ledger"`
-	Breakers   BreakerCounts  `json:"breakers"` // number of agents that a circuit breaker limits
+	Program      string         `json:"program"` // version of the program
+	Federation   string         `json:"federation"`
+	Region       string         `json:"region"`
+	Node         string         `json:"node"`
+	NodeKey      string         `json:"node_key"`
+	PeerID       string         `json:"peer_id"`
+	Role         string         `json:"role"`
+	Addresses    []string       `json:"addresses"` // multiaddrs with /p2p
+	HTTP         string         `json:"http,omitempty"`
+	Ready        bool           `json:"ready"`
+	Reason       string         `json:"reason,omitempty"`  // why it is not ready
+	Removed      bool           `json:"removed,omitempty"` // operators removed it from the voters
+	Started      string         `json:"started"`           // RFC 3339
+	Document     DocumentStatus `json:"document"`
+	Raft         RaftStatus     `json:"raft"`
+	Voters       []VoterStatus  `json:"voters"`
+	Ledger       LedgerStatus   `json:"ledger"`
+	OpenBreakers int            `json:"open_breakers"` // number of open circuit breakers
 
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`

@@ -20,8 +20,8 @@ type Trace struct {
 type TracePoint struct {
 	Index  int64        `json:"index"`
 	Time   outcome.Time `json:"time,omitempty"`   // log time
-	Belief *float64     `json:"belief,omitempty"` // of the NTU; nil before the first transition
-	Tokens int64        `json:"tokens,omitempty"` // sum of the claims of the accepted steps
+	Belief *float64     `json:"belief,omitempty"` // of the NTU; nil before the first reported result
+	Tokens int64        `json:"tokens,omitempty"` // that its model calls have reported
 }
 
 // Progress sums up the entries of a session as far as one of them.
@@ -33,7 +33,7 @@ type Progress struct {
 	Rollbacks   int64   `json:"rollbacks,omitempty"` // accepted ones
 	Overspent   int64   `json:"overspent,omitempty"` // steps that the budget refused
 	Lowest      float64 `json:"lowest_belief,omitempty"`
-	LowestIndex int64   `json:"lowest_index,omitempty"` // of the entry with that belief; 0 before the first transition
+	LowestIndex int64   `json:"lowest_index,omitempty"` // of the entry with that belief; 0 before the first result
 	Lanes       Lanes   `json:"lanes,omitempty"`
 }
 

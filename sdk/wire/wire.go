@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"strconv"
 	"time"
@@ -60,7 +59,7 @@ type (
 	Receipt = outcome.Receipt
 	// RuleDecision is the rule of the constitution that matched a transition to computing.
 	RuleDecision = outcome.RuleDecision
-	// AgentStatus has the results of an agent's proofs so far, and its present limits.
+	// AgentStatus has an agent's owner, reputation and circuit breaker.
 	AgentStatus = outcome.AgentStatus
 	// Trade is the result of a market action.
 	Trade = outcome.Trade
@@ -194,8 +193,6 @@ type Tip struct {
 	Head  string `json:"head"` // 64 hexadecimal digits; the state_hash of the next transition
 	State string `json:"state"`
 	Index int64  `json:"index"` // index of its entry
-
-	Budget *outcome.Budget `json:"budget,omitempty"` // what the next transitions may use; nil before the first budget
 }
 
 // Session is the state of a session.
@@ -209,8 +206,9 @@ type Session struct {
 	Nodes  int64        `json:"nodes"`  // number of steps
 	Opened outcome.Time `json:"opened"` // log time, RFC 3339
 
-	NTU    *ntu.State `json:"ntu,omitempty"` // state of the session's NTU; nil before the first transition
-	Failed int64      `json:"failed"`        // number of transitions to failed
+	Budget outcome.Budget `json:"budget"`        // shared by all branches
+	NTU    *ntu.State     `json:"ntu,omitempty"` // state of the session's NTU; nil before the first reported result
+	Failed int64          `json:"failed"`        // number of reported failures
 }
 
 // Sessions is one page of the list of sessions, sorted by id.
@@ -232,9 +230,9 @@ type Node struct {
 	Time    outcome.Time `json:"time"`  // log time, RFC 3339
 	Index   int64        `json:"index"` // index of its entry
 
-	NTU       *ntu.State   `json:"ntu,omitempty"` // for a transition
-	Scores    *fate.Scores `json:"fate,omitempty"`
-	Composite float64      `json:"composite,omitempty"`
+	Previous string         `json:"previous,omitempty"` // done or failed: the result of the call that the step ended
+	NTU      *ntu.State     `json:"ntu,omitempty"`      // only if the step reported a result
+	Fate     *fate.Decision `json:"fate,omitempty"`     // only of a tool call
 }
 
 // ReasonWithheld replaces [Node.Reason] unless the request comes from a reader or from the agent that signed the step.
@@ -256,6 +254,7 @@ type Agent struct {
 	Owner      string       `json:"owner"`
 	PublicKey  string       `json:"public_key"`
 	Approver   bool         `json:"approver,omitempty"` // may approve calls of its owner's other agents
+	Attended   bool         `json:"attended,omitempty"` // a person is at its machine, so a click counts as approval
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
 	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; missing unless revoked
 
@@ -363,31 +362,6 @@ type AgentRecord struct {
 
 // MachinesMax is the most machines in an [AgentRecord] or a [Status].
 const MachinesMax = 100
-
-// claimRecovery is the factor by which the deficit of an agent's SNR shrinks each minute of log time
-// (docs/reference/governance.md, pass rate).
-const claimRecovery = 0.95
-
-// ClaimAt returns the highest snr_score that the agent may claim at a time, if it submits nothing until then. The limit
-// recovers over time.
-func (a *AgentRecord) ClaimAt(now time.Time) float64 {
-	at := a.LogTime.Time()
-	if a.ClaimMax >= 1 {
-		return a.ClaimMax
-	}
-	// While log time is ahead of the clock, it runs at half speed.
-	passed := max(now.Sub(at), (now.Sub(at)+time.Duration(a.AheadMillis)*time.Millisecond)/2)
-	minutes := max(math.Floor(passed.Minutes()), 0)
-	deficit := (1 - a.PassRate) * math.Pow(claimRecovery, minutes)
-	return min(1, a.ClaimMax+(1-a.PassRate)-deficit)
-}
-
-// BreakerCounts are the numbers of agents that a circuit breaker limits.
-type BreakerCounts struct {
-	Throttled int `json:"throttled"`
-	Muted     int `json:"muted"`
-	Probation int `json:"probation"`
-}
 
 // RetryAfter parses a Retry-After header in both of its forms, RFC 9110 §10.2.3. It returns 0 for any other text.
 func RetryAfter(text string, now time.Time) time.Duration {

@@ -18,6 +18,9 @@ func TestOnlyJudgedCallsAreAllowed(t *testing.T) {
 		want string
 	}{
 		{session.Computing, `{}`, wire.CallAllowed},
+		{session.Computing, `{"meta":{"verdict":"denied"}}`, wire.CallAllowed},
+		{session.Computing, `{"approval":"click","meta":{"approval":"click"}}`, wire.CallAllowed},
+		{session.Suspended, `{"meta":{"verdict":"denied"}}`, wire.CallDenied},
 		{session.Suspended, `{}`, wire.CallUnjudged},
 		{session.Suspended, `{"approval":"click"}`, wire.CallUnjudged},
 		{session.Suspended, `{"meta":{"result":"done"}}`, wire.CallUnjudged},

@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -35,22 +36,20 @@ CREATE TABLE entries (
 CREATE TABLE gates (slot INTEGER, gate TEXT, n INTEGER NOT NULL, newest INTEGER NOT NULL,
 	PRIMARY KEY (slot, gate)) WITHOUT ROWID;
 CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
-	active INTEGER NOT NULL, denied INTEGER NOT NULL);
+	active INTEGER NOT NULL, denied INTEGER NOT NULL,
+	opening INTEGER NOT NULL); -- the entry that opened it; 0 if the index has not seen it
 `
 
 // runEntriesMax is small, because a search may read a run for each entry that it returns.
 const runEntriesMax = 32
 
 // Keys returns an entry with only the fields that the index needs.
-func Keys(entry *fsm.Entry) wire.Entry { return keysOf(parseEntry(entry)) }
+func Keys(entry *fsm.Entry) wire.Entry { return parseEntry(entry).keys }
 
 func keysOf(entry *parsedEntry) wire.Entry {
 	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}
 	if entry.AheadMillis != 0 {
 		keys.ClockTime = outcome.Time(entry.ClockMillis())
-	}
-	if b := entry.Outcome.Breaker; b != nil {
-		keys.AgentID = b.AgentID
 	}
 	if entry.Envelope == nil {
 		return keys
@@ -68,8 +67,13 @@ func keysOf(entry *parsedEntry) wire.Entry {
 	if action.SessionFamily.Has(keys.Action) {
 		keys.Session = entry.at("session").String()
 	}
-	if keys.Session != "" && keys.Action != action.SessionOpen {
-		keys.To = entry.at("to").String()
+	if keys.Action == action.SessionTransition {
+		keys.To = cmp.Or(entry.at("to").String(), "computing")
+		keys.Previous = entry.at("previous").String()
+	}
+
+	// A step without a tip names the federation document, which is no parent.
+	if entry.Outcome.From != "" {
 		keys.Ancestor = entry.at("ancestor").String()
 		for _, head := range entry.at("heads").Elems() {
 			keys.Parents = append(keys.Parents, head.String())
@@ -209,6 +213,7 @@ func (w *Writer) addGates(list []wire.Entry) {
 // addSessions updates the sessions of some results of [Keys].
 func (w *Writer) addSessions(list []wire.Entry) {
 	sessions := map[string]wire.ActiveSession{}
+	openings := map[string]int64{}
 	exists := map[string]bool{}
 	for i := range list {
 		entry := &list[i]
@@ -217,9 +222,10 @@ func (w *Writer) addSessions(list []wire.Entry) {
 		}
 
 		// Proofs from before a session opened are not its steps, so its count starts again.
-		if entry.Action == action.SessionOpen && entry.Gate == "" {
+		if entry.Gate == "" && len(entry.Parents) == 0 {
 			w.exec(`DELETE FROM sessions WHERE id = ?`, entry.Session)
 			delete(sessions, entry.Session)
+			openings[entry.Session] = entry.Index
 		}
 
 		s := sessions[entry.Session]
@@ -233,13 +239,13 @@ func (w *Writer) addSessions(list []wire.Entry) {
 		sessions[entry.Session] = s
 	}
 
-	const change = `SET newest = ?1, active = ?3, denied = denied + ?4`
+	const change = `SET newest = ?1, active = ?3, denied = denied + ?4, opening = max(opening, ?5)`
 	for id, s := range sessions {
 		statement := `UPDATE sessions ` + change + ` WHERE id = ?2`
 		if exists[id] {
-			statement = `INSERT OR FAIL INTO sessions VALUES (?1, ?2, ?3, ?4) ON CONFLICT (id) DO UPDATE ` + change
+			statement = `INSERT OR FAIL INTO sessions VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (id) DO UPDATE ` + change
 		}
-		w.exec(statement, s.Newest, id, int64(s.Active), s.Denied)
+		w.exec(statement, s.Newest, id, int64(s.Active), s.Denied, openings[id])
 	}
 }
 
@@ -333,4 +339,14 @@ func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int
 			AND newest >= `+firstEntry+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
 		[]any{id, before, limit},
 		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Denied} })
+}
+
+// Opening returns the index of the entry that opened the latest session with an id, or 0 if it is not known.
+func (x *Index) Opening(ctx context.Context, id string) (int64, error) {
+	const query = `SELECT opening FROM sessions WHERE id = ?`
+	found, err := search(ctx, x, query, []any{id}, func(index *int64) []any { return []any{index} })
+	if len(found) == 0 {
+		return 0, err
+	}
+	return found[0], nil
 }

@@ -39,8 +39,7 @@ func BenchmarkFollow(b *testing.B) {
 	must(err)
 	for i := range calls {
 		must(r.Add(client.Finished{Action: client.Action{
-			Operation:   "use_bash",
-			Type:        "execute",
+			Tool:        "use_bash",
 			Description: "A call of a test.",
 			Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 			Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},

@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	formVersion   = 21               // version of the tables; an index with another one is rebuilt
+	formVersion   = 22               // version of the tables; an index with another one is rebuilt
 	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout   = 10 * time.Second // wait for the file lock of another process
 	searchTimeout = 5 * time.Second
@@ -72,10 +72,9 @@ CREATE TABLE counts ( -- calls of five minutes
 	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
 	PRIMARY KEY (slot, agent, decision, rule, labels, trials)
 ) WITHOUT ROWID;
-CREATE TABLE scores ( -- sums over the steps of five minutes that the region accepted
-	slot INTEGER PRIMARY KEY, steps INTEGER NOT NULL,
-		composite REAL, fidelity REAL, accountability REAL, transparency REAL, ethics REAL, belief REAL, pass_rate REAL
-);
+CREATE TABLE scores ( -- sums over the calls of five minutes in which a score was measured
+	slot INTEGER, name TEXT, n INTEGER NOT NULL, total REAL NOT NULL, PRIMARY KEY (slot, name)
+) WITHOUT ROWID;
 CREATE TABLE places (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID; -- how far each source was read
 PRAGMA user_version = %d;`
 

@@ -10,13 +10,13 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-func TestAHeldStepIsListedUnderRules(t *testing.T) {
+func TestAHeldStepIsListedUnderFATE(t *testing.T) {
 	held := &fsm.Entry{Envelope: &pci.Envelope{}}
 	held.Outcome.Code = pci.RejectFateViolation
 	held.Outcome.Reason = outcome.ReasonApprovalNeeded
-	held.Outcome.Fate = &fate.ScoreDecision{}
+	held.Outcome.Fate = &fate.Decision{}
 
-	if gate := Keys(held).Gate; gate != wire.GateRules {
-		t.Errorf("a held step with scores is listed under the gate %s, want rules", gate)
+	if gate := Keys(held).Gate; gate != wire.GateFATE {
+		t.Errorf("a held step with scores is listed under the gate %s, want fate", gate)
 	}
 }

@@ -296,19 +296,22 @@ func (w *Writer) entries(v *fsm.View, entries []*fsm.Entry) error {
 	w.one(&w.hasLog, hasLoggedCalls)
 	w.agents = map[string]registration{}
 
-	// Backward, so that the first result wins if several build on one head.
 	w.results = map[string]*parsedEntry{}
-	for _, e := range slices.Backward(batch) {
-		if isResult(e) {
-			w.results[e.Envelope.Payload.StateHash] = e
+	for _, e := range batch {
+		if e.parentResult() == "" {
+			continue
+		}
+		for _, head := range e.keys.Parents {
+			w.results[head] = e
 		}
 	}
 
 	keys := make([]wire.Entry, len(batch))
 	for i, e := range batch {
-		keys[i] = keysOf(e)
-		w.addProgress(e, keys[i])
-		w.addModel(e, &keys[i])
+		keys[i] = e.keys
+		w.addProgress(v, e)
+		w.addModel(e)
+		w.endCalls(e)
 		if err := w.entry(v, e); err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
@@ -317,24 +320,14 @@ func (w *Writer) entries(v *fsm.View, entries []*fsm.Entry) error {
 	return w.err
 }
 
-// result adds the result in an entry to its call, unless the call has taken it already.
-func (w *Writer) result(e *parsedEntry) error {
-	head := e.Envelope.Payload.StateHash
-	if w.results[head] != e {
-		return nil
+// endCalls adds the result in an entry to the calls that it ends, unless they have taken it already.
+func (w *Writer) endCalls(e *parsedEntry) {
+	for _, head := range e.keys.Parents {
+		if w.results[head] == e {
+			call := w.find(`WHERE head = ?`, short(head))
+			_ = w.Change(call, func(r *Row) { r.addResult(e) }) // the writer keeps the error
+		}
 	}
-
-	call := w.find(`WHERE head = ?`, short(head))
-	return w.Change(call, func(r *Row) { r.addResult(e) })
-}
-
-// isResult reports whether an entry has the result of a call.
-func isResult(e *parsedEntry) bool {
-	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != action.SessionTransition {
-		return false
-	}
-	to, _ := session.ParseState(e.at("to").String())
-	return !e.has("effects") && (to == session.Validated || to == session.Failed)
 }
 
 // onlyEnvelopeRefused reports whether a refusal says nothing about a call, because its sender signs the step again.
@@ -344,7 +337,8 @@ func onlyEnvelopeRefused(e *parsedEntry) bool {
 		return false
 	}
 
-	isStandIn := e.meta.StandIn && e.Outcome.Ruling == nil
+	// Any sender can write stand_in, so it must not hide what FATE denied.
+	isStandIn := e.meta.StandIn && e.Outcome.Code != pci.RejectFateViolation
 	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e.Entry, &e.meta)
 }
 
@@ -357,18 +351,15 @@ func (w *Writer) entry(view *fsm.View, entry *parsedEntry) error {
 	}
 
 	data := entry.Envelope.Payload.Data
-	to, _ := session.ParseState(entry.at("to").String()) // the state machine has checked this
-	judged := entry.has("effects")
+	to, _ := session.ParseState(entry.keys.To) // the state machine has checked this
 	switch actionName := entry.Envelope.Payload.Action; {
 	case onlyEnvelopeRefused(entry):
-	case actionName == action.SessionTransition && (to == session.Computing || judged):
+	case entry.recordsCall():
 		return w.call(view, entry, to)
 	case actionName == action.MemoryStore && (entry.Outcome.Ruling != nil || len(entry.Outcome.Trials) > 0):
 		// Memories have a list of their own, but what a rule decides is counted here.
 		return w.call(view, entry, session.Computing)
 	case entry.Outcome.Code != pci.Success:
-	case isResult(entry):
-		return w.result(entry)
 	case actionName == action.FederationAdopt:
 		return w.newRules(entry.Entry, entry.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRules:
@@ -449,27 +440,27 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		Person:   meta.Person,
 		Host:     meta.Host,
 		Session:  receipt.Session,
-		Tool:     text(entry.at("input"), "tool"),
+		Tool:     entry.at("tool").String(),
 		Command:  text(entry.at("input"), "command"),
-		Effects:  effect.ReadList(pci.ReadObject(data)),
+		Effects:  entry.Effects(),
 		Result:   meta.Result,
 	}}
 
 	row.addClaims(entry)
+	row.addAnalysis(entry.Analysis)
 	if entry.Envelope.Payload.Action == action.MemoryStore {
-		row.JudgedTool = effect.MemoryTool
+		row.Tool = effect.MemoryTool
 		row.Effects = memory.Effects(text(data, "scope"))
 	}
 	row.Trials = receipt.Trials
 	if receipt.Targets != nil {
 		row.Targets = receipt.Targets.Targets
 	}
-	row.Tool = cmp.Or(row.JudgedTool, row.Tool, entry.at("operation").String())
 	row.Session = cmp.Or(row.Session, entry.at("session").String())
 
 	// The registered owner comes first, because the name in the proof is only the agent's claim.
 	row.Person = cmp.Or(w.registrationOf(view, row.AgentID).owner, row.Person)
-	row.TookMillis = meta.TookMillis
+	row.TookMillis = entry.tookMillis()
 	row.Line = LineKey(meta.At, meta.Log.ID)
 	row.decide(&receipt, entry, to)
 	row.addInference(entry)
@@ -487,11 +478,17 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 	if row.Request != "" {
 		row.Message = receipt.RuleMessage
 	}
-	if to == session.Computing && receipt.Code == pci.Success && row.Decision != wire.CallDenied {
+	if to == session.Computing && receipt.Code == pci.Success {
 		row.Head = receipt.Head
 		if receipt.Ruling != nil && receipt.Ruling.Approval == outcome.ApprovalSigned {
 			row.Used = text(data, "approval")
 		}
+	}
+
+	// The next step can only repeat this result, so the row need not be found again.
+	if wire.IsFinished(row.Result) {
+		delete(w.results, row.Head)
+		row.Head = ""
 	}
 
 	if w.hasLog {
@@ -513,7 +510,6 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 
 // addClaims adds what a step gives to the rules, beside its effects. The state machine has checked the sizes.
 func (r *Row) addClaims(entry *parsedEntry) {
-	r.JudgedTool = entry.at("tool").String()
 	for _, id := range entry.at("cleared").Elems() {
 		r.Cleared = append(r.Cleared, id.String())
 	}
@@ -526,11 +522,32 @@ func (r *Row) addClaims(entry *parsedEntry) {
 	}
 }
 
+// addAnalysis corrects the sender's claims as the state machine does. The analysis may be nil.
+func (r *Row) addAnalysis(analysis *outcome.Analysis) {
+	if analysis == nil {
+		return
+	}
+
+	cleared := slices.Concat(r.Cleared, analysis.Cleared)
+	cleared = slices.DeleteFunc(cleared, func(id string) bool { return slices.Contains(analysis.Held, id) })
+	slices.Sort(cleared)
+	r.Cleared = slices.Compact(cleared)
+
+	for _, amount := range analysis.Amounts {
+		if !amount.Valid() {
+			continue
+		}
+		if r.Amounts == nil {
+			r.Amounts = map[string]int64{}
+		}
+		r.Amounts[amount.Argument] = max(r.Amounts[amount.Argument], amount.Millionths)
+	}
+}
+
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
 // says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State) {
 	meta := &entry.meta
-	reported := entry.has("observation")
 	ruling := receipt.Ruling
 	if ruling != nil {
 		r.Rule = ruling.Rule
@@ -546,7 +563,8 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 	verdict := meta.Verdict
 
 	// A hook submits a call after it has run, so no refusal of the region has stopped it.
-	ran := reported && meta.JudgedBy != "" && r.Result != "refused" && r.Result != "blocked"
+	notRun := r.Result == wire.ResultRefused || r.Result == wire.ResultBlocked
+	ran := meta.JudgedBy != "" && r.Result != "" && !notRun
 	switch {
 	case receipt.Code != pci.Success && ran:
 		r.Decision = wire.CallObserved
@@ -554,29 +572,41 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 	case receipt.Code != pci.Success:
 		r.setDenied(receipt)
 		r.Rule = cmp.Or(r.Rule, meta.Rule) // without a ruling, a rule of the agent's machine asks
-	case verdict == wire.VerdictDenied:
+	case to == session.Computing:
+		r.setAccepted(ruling, verdict)
+
+	// The other steps are mere records. The region did not evaluate them, so only the sender's word is known.
+	case verdict == wire.VerdictDenied, verdict == wire.VerdictWithheld:
 		r.Decision = wire.CallDenied
 		r.Rule = meta.Rule
-	case ruling != nil && ruling.Approval != "":
-		r.Decision = wire.CallApproved
-		r.Approver = ruling.Approver
-		r.Standing = ruling.Approval == outcome.ApprovalStanding
-		if ruling.Approval == outcome.ApprovalClick {
-			r.Approver = outcome.ApprovalClick
-		}
-	case to == session.Suspended && verdict == wire.VerdictWithheld:
-		r.Decision = wire.CallDenied
 		r.Message = meta.Fault
-	case to == session.Suspended && verdict == "" && (r.Result == "refused" || r.Result == "blocked"):
+	case verdict == "" && notRun:
 		r.Decision = wire.CallDenied
-	case to == session.Suspended && verdict != "":
+	case verdict != "":
 		r.Decision = wire.CallObserved
 		r.Rule = meta.Rule
-	case to != session.Computing && len(r.Effects) > 0:
-		// The region accepted the proof, but did not apply the rules to it.
-		r.Decision = wire.CallUnjudged
 	default:
-		r.Decision = wire.CallAllowed
+		r.Decision = wire.CallUnjudged
+	}
+}
+
+// setAccepted sets the decision of a call that passed FATE. Its sender has a receipt that says so, and cannot relabel the
+// call as denied: its own verdict only counts as a report that the call did not run.
+func (r *Row) setAccepted(ruling *outcome.RuleDecision, verdict string) {
+	if verdict == wire.VerdictDenied || verdict == wire.VerdictWithheld {
+		r.Result = cmp.Or(r.Result, wire.ResultBlocked)
+	}
+
+	r.Decision = wire.CallAllowed
+	if ruling == nil || ruling.Approval == "" {
+		return
+	}
+
+	r.Decision = wire.CallApproved
+	r.Approver = ruling.Approver
+	r.Standing = ruling.Approval == outcome.ApprovalStanding
+	if ruling.Approval == outcome.ApprovalClick {
+		r.Approver = outcome.ApprovalClick
 	}
 }
 
@@ -611,28 +641,37 @@ func (r *Row) setDenied(receipt *fsm.Receipt) {
 
 	if receipt.Reason == outcome.ReasonApprovalNeeded {
 		r.Decision = wire.CallWaiting
-	} else if receipt.Ruling == nil {
+	} else if public := receipt.Public(0); !wire.DeniedByRule(public) {
 		r.Rule = receipt.Reason
-		r.Gate = wire.GateOf(receipt.Public(0))
+		r.Gate = wire.GateOf(public)
 	}
 }
 
-// addResult adds the result in an entry to its call.
+// addResult adds what the step that ends a call says about it.
 func (r *Row) addResult(e *parsedEntry) {
 	r.Head = ""
-	r.Result = "done"
-	if to, _ := session.ParseState(e.at("to").String()); to == session.Failed {
-		r.Result = "failed"
+
+	// The row may have a result from its own step, or from the log of this machine.
+	if result := e.parentResult(); r.Result == "" || result != wire.ResultUnknown {
+		r.Result = result
 	}
-	r.TookMillis = tookMillis(&e.meta, e.at("input"))
+
+	// The meta of the next call is about that call.
+	if e.recordsCall() {
+		return
+	}
+
+	r.TookMillis = cmp.Or(e.tookMillis(), r.TookMillis)
 	r.addInference(e)
 }
 
 // addInference adds what an entry says about a call of a model, or about an audit.
 func (r *Row) addInference(e *parsedEntry) {
 	meta := &e.meta
-	r.Audit = cmp.Or(r.Audit, meta.Audit)
-	if meta.Inference == nil {
+	if r.Tool == auditTool {
+		r.Audit = cmp.Or(r.Audit, meta.Audit)
+	}
+	if meta.Inference == nil || r.Tool != effect.ModelTool {
 		return
 	}
 
@@ -641,19 +680,6 @@ func (r *Row) addInference(e *parsedEntry) {
 		r.Answered = meta.Inference.Answered
 		r.AnswerDigest = fmt.Sprintf("%x", e.Envelope.Digest())
 	}
-}
-
-// TookMillis returns the duration of a call, as the payload.data of its result claims it.
-func TookMillis(data pci.Value) int64 {
-	return tookMillis(new(wire.ReadCallMeta(data)), data.At("input"))
-}
-
-func tookMillis(meta *wire.CallMeta, input pci.Value) int64 {
-	took := max(0, meta.TookMillis, number(input, "took_ms"))
-	if model := meta.Inference; model != nil && model.Answered != nil {
-		took = max(took, model.TookMillis)
-	}
-	return took
 }
 
 func number(v pci.Value, path ...string) int64 {
@@ -675,15 +701,19 @@ func (r *Row) addProof(of *Row) {
 	r.Recorded = cmp.Or(of.Recorded, r.Recorded)
 	r.AgentID = cmp.Or(of.AgentID, r.AgentID)
 	r.Session = cmp.Or(of.Session, r.Session)
-	r.Result = cmp.Or(of.Result, r.Result)
 	r.Awaits = cmp.Or(of.Awaits, r.Awaits)
 	if r.Approver == wire.ApprovalSigned || r.Approver == "" {
 		r.Approver = of.Approver
 	}
 
+	// The log may know a result that never reached the region.
+	if r.Result == "" || of.Result != wire.ResultUnknown {
+		r.Result = cmp.Or(of.Result, r.Result)
+	}
+
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
 	r.Standing = of.Standing
-	r.JudgedTool = of.JudgedTool
+	r.addEffects(of)
 	r.Cleared = of.Cleared
 	r.Rejection = max(of.Rejection, r.Rejection)
 	r.Request = cmp.Or(of.Request, r.Request)
@@ -707,5 +737,13 @@ func (r *Row) addProof(of *Row) {
 		r.Rule = of.Rule
 		r.Gate = of.Gate
 		r.Message = of.Message
+	}
+}
+
+// addEffects adds the effects that only the region has found to a call from this machine's log.
+func (r *Row) addEffects(of *Row) {
+	r.Effects = effect.Union(r.Effects, of.Effects)
+	if r.Rule == "" {
+		r.Main = cmp.Or(of.Main, r.Main)
 	}
 }

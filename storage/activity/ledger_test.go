@@ -41,7 +41,7 @@ func TestCallsOfALedger(t *testing.T) {
 	do := func(command string, effects []effect.Effect, result error) *client.Receipt {
 		t.Helper()
 		receipt, err := r.Do(t.Context(), client.Action{
-			Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: effects,
+			Tool: "use_bash", Description: "A call of a test.", Effects: effects,
 			Input: map[string]any{"command": command},
 		}, func(context.Context) error { return result })
 		if receipt == nil {
@@ -57,7 +57,7 @@ func TestCallsOfALedger(t *testing.T) {
 	edits := []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}}
 	call, ran := strings.Repeat("ab", 32), time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
 	waits, err := pci.FromGo(map[string]any{
-		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
+		"session": "s1", "to": "computing", "tool": "use_bash",
 		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Fields()},
 		"meta": map[string]any{
 			"description": "A call that waits.",
@@ -80,11 +80,12 @@ func TestCallsOfALedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	want := []string{"waiting uncommitted-work", "denied home-or-system", "allowed  failed", "allowed  done"}
+	// The steps after "make" were denied, so its result has not arrived yet.
+	want := []string{"waiting uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
 	expect(t, c, want)
 	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
-	if err != nil || len(scores) != 1 || scores[0].Steps < 2 || scores[0].Composite < 0.9 || scores[0].Composite > 1 || scores[0].Belief <= 0 {
-		t.Errorf("the averages are %+v (%v), want one of the steps that were accepted", scores, err)
+	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite != 0.5 || scores[0].Transparency != nil {
+		t.Errorf("the averages are %+v (%v), want 0.5 over four calls, and no transparency", scores, err)
 	}
 	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Operator(n.Operator)); err != nil {
 		t.Fatal(err)
@@ -114,6 +115,10 @@ func TestCallsOfALedger(t *testing.T) {
 	}
 
 	do("go vet", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
+	if err := r.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	want[2] = "allowed  failed"
 	want = append([]string{"allowed  done"}, want...)
 	expect(t, c, want)
 
@@ -145,8 +150,7 @@ func TestResultsOfAChain(t *testing.T) {
 			failed := i%10 == 9
 			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
 			err = r.Add(client.Finished{Failed: failed, Action: client.Action{
-				Operation:   "use_bash",
-				Type:        "execute",
+				Tool:        "use_bash",
 				Description: "A call of a test.",
 				Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 				Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},
@@ -213,14 +217,12 @@ func TestNobodyPassesForAnother(t *testing.T) {
 
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 	do(eve, "session.transition", map[string]any{
-		"session":        "s1",
-		"to":             "computing",
-		"operation":      "use_bash",
-		"operation_type": "delete",
-		"intent":         "use bash",
-		"input":          map[string]any{"tool": "Bash"},
-		"effects":        []any{home.Fields()},
-		"meta":           map[string]any{"description": "A call of a test.", "person": "ada"},
+		"session": "s1",
+		"to":      "computing",
+		"tool":    "use_bash",
+		"input":   map[string]any{"tool": "Bash"},
+		"effects": []any{home.Fields()},
+		"meta":    map[string]any{"description": "A call of a test.", "person": "ada"},
 	})
 
 	expect(t, c, []string{"denied home-or-system"})
@@ -267,13 +269,11 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 		t.Helper()
 		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 		data, err := pci.FromGo(map[string]any{
-			"session":        "s1",
-			"to":             "computing",
-			"operation":      "use_bash",
-			"operation_type": "delete",
-			"intent":         "use bash",
-			"input":          map[string]any{"tool": "Bash"},
-			"effects":        []any{files.Fields()},
+			"session": "s1",
+			"to":      "computing",
+			"tool":    "use_bash",
+			"input":   map[string]any{"tool": "Bash"},
+			"effects": []any{files.Fields()},
 			"meta": map[string]any{
 				"description": "A call of a test.",
 				"at":          at,

@@ -24,8 +24,9 @@ const (
 	auditsMax    = 20
 )
 
-// addModel adds the answer or the audit in an entry, if it has one. k is the result of [Keys].
-func (w *Writer) addModel(entry *parsedEntry, k *wire.Entry) {
+// addModel adds the answer or the audit in an entry, if it has one.
+func (w *Writer) addModel(entry *parsedEntry) {
+	k := &entry.keys
 	if k.To == "" || k.Gate != "" {
 		return
 	}
@@ -50,7 +51,12 @@ func (w *Writer) addModel(entry *parsedEntry, k *wire.Entry) {
 		}
 		return count(*claimed)
 	}
-	failed := k.To == "failed" || meta.Result == "failed"
+
+	// In a call, data.previous is about the call before it.
+	failed := meta.Result == wire.ResultFailed
+	if !entry.recordsCall() {
+		failed = entry.parentResult() == wire.ResultFailed
+	}
 	tokens := count(model.InputTokens) + count(model.CachedTokens) + count(model.OutputTokens)
 
 	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -14,6 +16,7 @@ type parsedEntry struct {
 	*fsm.Entry
 	data []pci.Field
 	meta wire.CallMeta
+	keys wire.Entry // see [Keys]
 }
 
 func parseEntry(entry *fsm.Entry) *parsedEntry {
@@ -23,8 +26,79 @@ func parseEntry(entry *fsm.Entry) *parsedEntry {
 	if entry.Envelope != nil {
 		parsed.data = entry.Envelope.Payload.Data.AppendFields(make([]pci.Field, 0, usualFields))
 		parsed.meta = wire.CallMetaOf(parsed.at("meta"))
+		parsed.dropMisleadingMeta()
 	}
+
+	parsed.keys = keysOf(parsed)
 	return parsed
+}
+
+// auditTool is the tool of a step that records the audit of a model's answer.
+const auditTool = "audit"
+
+// dropMisleadingMeta keeps a sender from passing off a tool call as a model call or an audit, and from making up results.
+func (e *parsedEntry) dropMisleadingMeta() {
+	meta := &e.meta
+	if tool := e.at("tool").String(); tool != "" {
+		if tool != effect.ModelTool {
+			meta.Inference = nil
+		}
+		if tool != auditTool {
+			meta.Audit = nil
+		}
+	}
+
+	switch meta.Result {
+	case wire.ResultDone, wire.ResultFailed, wire.ResultRefused, wire.ResultBlocked, wire.ResultUnknown:
+	default:
+		meta.Result = ""
+	}
+}
+
+// recordsCall reports whether the entry is a tool call, or the mere record of one. Its meta is then about that call. The
+// meta of any other step is about the call that the step ends.
+func (e *parsedEntry) recordsCall() bool {
+	return e.keys.To != "" && (e.at("tool").String() != "" || len(e.at("effects").Elems()) > 0)
+}
+
+// parentResult returns the result of the running calls that the entry ends, or "" if it ends none.
+func (e *parsedEntry) parentResult() string {
+	if e.Outcome.From != session.Computing.String() {
+		return ""
+	}
+
+	// data.previous cannot say that a call did not run.
+	result := e.keys.ParentResult()
+	if result == wire.ResultUnknown && e.meta.Result != "" && !e.recordsCall() {
+		return e.meta.Result
+	}
+	return result
+}
+
+// tookMillis returns the duration that the entry claims for a call.
+func (e *parsedEntry) tookMillis() int64 {
+	took := max(0, e.meta.TookMillis)
+	if model := e.meta.Inference; model != nil && model.Answered != nil {
+		took = max(took, model.TookMillis)
+	}
+	return took
+}
+
+// Report is what a step claims about how a call went.
+type Report struct {
+	Result     string // of its own call; "" if it has none
+	TookMillis int64
+	Model      *wire.ModelMeta // may be nil
+}
+
+// ReportOf reads the report in an entry's meta, as the index does.
+func ReportOf(entry *fsm.Entry) Report {
+	parsed := parseEntry(entry)
+	report := Report{TookMillis: parsed.tookMillis(), Model: parsed.meta.Inference}
+	if parsed.recordsCall() {
+		report.Result = parsed.meta.Result
+	}
+	return report
 }
 
 // at returns a field of payload.data, or null.

@@ -239,7 +239,7 @@ func addDay(w *Writer, day, calls int64) error {
 			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: timeText(at), Recorded: timeText(at),
 			AgentID: fmt.Sprint("laptop-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@laptop",
 			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Folder: "/home/ada/shop",
-			Tool: "Bash", JudgedTool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
+			Tool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
 			Effects: []effect.Effect{runs}, Main: &runs, Decision: wire.CallAllowed, Result: "done",
 		}
 		if err := w.Add(at, &Row{Call: call}); err != nil {

@@ -7,7 +7,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -77,15 +78,16 @@ func (w *Writer) progressOf(id string, next *fsm.Entry) *sessionProgress {
 	return w.progress[id]
 }
 
-// addProgress adds the sums up to an entry. keys is the result of [Keys].
-func (w *Writer) addProgress(entry *parsedEntry, keys wire.Entry) {
+// addProgress adds the sums up to an entry.
+func (w *Writer) addProgress(view *fsm.View, entry *parsedEntry) {
+	keys := entry.keys
 	if keys.Session == "" {
 		return
 	}
 
 	session := w.progressOf(keys.Session, entry.Entry)
 	progress := &session.latest
-	if keys.Action == action.SessionOpen && keys.Gate == "" {
+	if entry.OpensSession() {
 		w.restartProgress(progress, session.scope, entry.Entry)
 	}
 
@@ -93,27 +95,20 @@ func (w *Writer) addProgress(entry *parsedEntry, keys wire.Entry) {
 	progress.Lanes.Add(&keys)
 	progress.Entries++
 
-	meta := &entry.meta
 	switch {
 	case keys.Gate == wire.GateBudget:
 		progress.Overspent++
 	case keys.Gate != "":
 		// Any other denied entry counts only as an entry.
-	case keys.To != "" && meta.Inference != nil && meta.Inference.Tier != "":
-		// A call to a model does not count, because only calls of tools can be wasted.
-	case keys.To == "computing":
-		progress.Calls++
 	case keys.Ancestor != "":
 		progress.Rollbacks++
-	case keys.To == "failed", keys.To == "validated" && meta.Wasted != "":
-		// A session can also fail without a call, and no more calls can be wasted than were made.
-		progress.Wasted = min(progress.Wasted+1, progress.Calls)
+	case keys.To != "":
+		progress.Tokens += min(number(entry.at("spent"), "tokens"), claimedMax)
+		countCalls(progress, view, entry)
 	}
 
-	// Only a transition has an NTU.
-	if ntu := entry.Outcome.NTU; ntu != nil && keys.Gate == "" {
-		spent := min(number(entry.at("spent"), "tokens"), claimedMax)
-		progress.Tokens += max(number(entry.at("use"), "tokens"), spent)
+	// Only an accepted step that reports a result has an NTU.
+	if ntu := entry.Outcome.NTU; ntu != nil {
 		progress.Belief = &ntu.Belief
 		if progress.LowestIndex == 0 || ntu.Belief < progress.Lowest {
 			progress.Lowest = ntu.Belief
@@ -126,11 +121,50 @@ func (w *Writer) addProgress(entry *parsedEntry, keys wire.Entry) {
 	w.extendRun(session)
 }
 
+// countCalls counts the call that an accepted transition makes, and the calls that it reports as wasted.
+func countCalls(progress *wire.Progress, view *fsm.View, entry *parsedEntry) {
+	if entry.isToolCall() {
+		progress.Calls++
+		if entry.isWasted() {
+			progress.Wasted++
+		}
+	}
+
+	result := entry.parentResult()
+	endsWasted := result == wire.ResultDone && entry.meta.Wasted != "" && !entry.recordsCall()
+	if result != wire.ResultFailed && !endsWasted {
+		return
+	}
+
+	// The parent may be a model call or a branch, or may have reported its own result. A pruned one is not counted.
+	var head [32]byte
+	pci.DecodeHex(head[:], entry.Envelope.Payload.StateHash)
+	stored, err := view.EntryOf(head)
+	if err != nil {
+		return
+	}
+
+	parent := parseEntry(stored)
+	if parent.isToolCall() && !parent.isWasted() && !wire.IsFinished(parent.meta.Result) {
+		progress.Wasted++
+	}
+}
+
+// isToolCall leaves out model calls, because only tool calls can be wasted.
+func (e *parsedEntry) isToolCall() bool {
+	return e.keys.To == "computing" && e.at("tool").String() != effect.ModelTool
+}
+
+func (e *parsedEntry) isWasted() bool {
+	return e.meta.Result == wire.ResultFailed || e.meta.Wasted != ""
+}
+
 // restartProgress begins the sums again if an entry has opened the id of an expired session. Only the entries are
 // counted on, because a list by that id has those of both sessions.
 func (w *Writer) restartProgress(progress *wire.Progress, scope int64, opening *fsm.Entry) {
 	hasTip := slices.ContainsFunc(progress.Lanes, func(head string) bool { return head != "" })
-	if !hasTip && progress.Belief == nil {
+	hasSums := progress.Belief != nil || progress.Calls+progress.Tokens+progress.Rollbacks > 0
+	if !hasTip && !hasSums {
 		return
 	}
 

@@ -104,7 +104,7 @@ func (l *variedLedger) anyCall(session string) {
 	case 4:
 		model := object{"model": "small", "backend": "llama", "tier": "local"}
 		meta := object{"description": "A call of a model.", "inference": model}
-		l.step(session, "computing", "meta", meta)
+		l.step(session, "computing", "tool", "model", "meta", meta)
 		model["took_ms"] = l.random.IntN(900)
 		l.finish(session, "meta", meta, "spent", object{"tokens": 70})
 	default:
@@ -133,7 +133,7 @@ func entryQueries(size, stride int64) (queries []wire.EntryQuery) {
 			{Session: "long"},
 			{Agent: "ada.builder", Session: "side"},
 			{Outcome: "denied"},
-			{Gate: wire.GateRules},
+			{Gate: wire.GateFATE},
 			{Action: action.SessionTransition, Outcome: "accepted"},
 		} {
 			q.From = []int64{0, at / 2, at - 3}[at%3]

@@ -185,9 +185,8 @@ func (x *Index) expireDue(ctx context.Context) {
 // request follows, and stands for the call.
 func onlyTried(entry *fsm.Entry, meta *wire.CallMeta) bool {
 	data := entry.Envelope.Payload.Data
-	_, ran := data.Get("observation")
 	_, asks := data.Get("request")
-	beforeCall := meta.JudgedBy != "" && meta.Verdict == "" && meta.Result == "" && !ran
+	beforeCall := meta.JudgedBy != "" && meta.Verdict == "" && meta.Result == ""
 
 	return beforeCall && !asks && meta.Awaits == "" && strings.HasPrefix(entry.Outcome.Reason, "approval-")
 }

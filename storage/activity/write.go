@@ -63,7 +63,7 @@ type Writer struct {
 	words   map[int64]string
 	replace map[int64]string // changed words of older calls
 	counts  map[count]int64  // changes of the counts
-	scores  map[int64]scoreSums
+	scores  map[scoreKey]scoreSum
 
 	progress map[string]*sessionProgress // of the sessions in this transaction
 
@@ -93,7 +93,7 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 			words:    map[int64]string{},
 			replace:  map[int64]string{},
 			counts:   map[count]int64{},
-			scores:   map[int64]scoreSums{},
+			scores:   map[scoreKey]scoreSum{},
 			progress: map[string]*sessionProgress{},
 		}
 		if err := run(w); err != nil {

@@ -2,10 +2,12 @@ package backup
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"time"
 
 	"filippo.io/torchwood"
@@ -30,6 +32,30 @@ const (
 
 // Texts is the directory with the texts beside entries.
 func (d Dir) Texts() string { return d.path(textsName) }
+
+// EntryTexts implements [audit.TextSource]. It leaves out damaged texts, which [Dir.Check] counts.
+func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*client.EntryTexts, error) {
+	const pageBytes = 16 << 20
+
+	reader, err := textstore.NewReader(d.Texts(), nil)
+	if err != nil {
+		return nil, err
+	}
+	records, next, err := reader.From(from, math.MaxInt64-1, pageBytes)
+	if err != nil {
+		return nil, err
+	}
+
+	page := &client.EntryTexts{}
+	if next < math.MaxInt64 {
+		page.Next = &next
+	}
+	for _, record := range records {
+		salt := hex.EncodeToString(record.Text.Salt[:])
+		page.Texts = append(page.Texts, client.EntryText{Index: record.Entry, Salt: salt, Text: record.Text.Text})
+	}
+	return page, nil
+}
 
 // copyTexts copies the texts beside new entries, and erases those that the region has erased since the last run.
 func (r *run) copyTexts(ctx context.Context) (err error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -33,6 +34,7 @@ func Schema() *arrow.Schema {
 	}
 
 	add(text, "agent", "session", "action", "outcome", "reason", "state", "tool", "rule", "verdict", "approver")
+	add(text, "result", "previous")
 	add(arrow.ListOf(text), "effects", "labels")
 	add(double, "ihsan", "claimed_snr", "measured_snr", "fate")
 	add(text, "model")
@@ -54,9 +56,6 @@ func rowOf(e *fsm.Entry, text string) row {
 
 	// Log time stays ahead after a clock was wrong.
 	r["time"] = arrow.Timestamp(min(max(e.ClockMillis(), 0), millisMax) * 1000)
-	if b := e.Outcome.Breaker; b != nil {
-		r.set("agent", b.AgentID)
-	}
 	if e.Envelope != nil {
 		r.addProof(e)
 	}
@@ -67,7 +66,6 @@ func (r row) addProof(e *fsm.Entry) {
 	result := &e.Outcome
 	actionName := e.Envelope.Payload.Action
 	data := e.Envelope.Payload.Data
-	meta := wire.ReadCallMeta(data)
 	accepted := result.Code == pci.Success
 	r["action"] = actionName
 	r["outcome"] = wire.OutcomeDenied
@@ -92,27 +90,55 @@ func (r row) addProof(e *fsm.Entry) {
 	}
 	if action.SessionFamily.Has(actionName) {
 		r.set("session", data.At("session").String())
-		tool := cmp.Or(data.At("tool").String(), data.At("input", "tool").String())
-		r.set("tool", cmp.Or(tool, data.At("operation").String()))
-		r.set("verdict", meta.Verdict)
-		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it below
-		r.addEffects(effect.ReadList(pci.ReadObject(data)))
-		r.addModel(meta.Inference, accepted)
+	}
+	if actionName == action.SessionTransition {
+		r.addTransition(e, accepted)
 	}
 
 	if result.Ruling != nil {
 		r.set("rule", result.Ruling.Rule)
-		r.set("approver", cmp.Or(result.Ruling.Approver, result.Ruling.Approval))
+
+		// A denied call has used no approval, even if it names one.
+		if accepted {
+			r.set("approver", cmp.Or(result.Ruling.Approver, result.Ruling.Approval))
+		}
+	}
+}
+
+func (r row) addTransition(e *fsm.Entry, accepted bool) {
+	data := e.Envelope.Payload.Data
+	meta := wire.ReadCallMeta(data)
+	tool := data.At("tool").String()
+	r.set("tool", tool)
+
+	// A step without a tool can end a model call. No other tool may pass for a model.
+	if tool == "" || tool == effect.ModelTool {
+		r.addModel(meta.Inference, accepted)
+	}
+	if accepted && e.Outcome.From == session.Computing.String() {
+		step := wire.Entry{
+			To:       e.Outcome.State,
+			Previous: data.At("previous").String(),
+			Parents:  []string{e.Envelope.Payload.StateHash},
+		}
+		r.set("previous", step.ParentResult())
+	}
+
+	// The sender cannot relabel a call that FATE has passed.
+	if e.Outcome.State != session.Computing.String() {
+		r.set("verdict", meta.Verdict)
+		r.set("rule", meta.Rule) // the rule that the agent's hook applied; the region's own replaces it
+	}
+
+	if effects := e.Effects(); tool != "" || len(effects) > 0 {
+		r.set("result", meta.Result)
+		r.addEffects(effects)
 	}
 }
 
 // addEffects uses the words of the entry, because those of [effect.Effect.String] may change with a release.
 func (r row) addEffects(effects []effect.Effect) {
 	// Queries tell calls from other steps by this column. So a call without effects has an empty list, and not null.
-	if effects == nil {
-		return
-	}
-
 	all := []string{}
 	var labels []string
 	for _, e := range effects {
@@ -132,7 +158,7 @@ func (r row) addEffects(effects []effect.Effect) {
 	}
 }
 
-// addModel counts tokens and cost once for a call: in the accepted step that ends it. A refused step may be signed
+// addModel counts tokens and cost once for a call: in the accepted step with its answer. A refused step may be signed
 // again.
 func (r row) addModel(model *wire.ModelMeta, accepted bool) {
 	if model == nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -359,14 +361,28 @@ func TestOnlyACallHasAListOfEffects(t *testing.T) {
 	wantValid(t, cfg, s.name(), int64(len(rows)))
 }
 
+func TestMetaDoesNotRelabelACall(t *testing.T) {
+	s := newSource(t, oneRegion())
+	agent, at := s.Session("ada", "work")
+	first := s.Accept(agent.Sign("session.transition", fsmtest.Transition("work", "computing"), at.Head))
+	second := s.Accept(agent.Sign("session.transition", map[string]any{
+		"session": "work", "tool": "lookup", "previous": "failed",
+		"meta": map[string]any{"verdict": "withheld", "result": "done", "inference": map[string]any{"model": "small"}},
+	}, first.Head))
+
+	got := rowOf(must(s.View().Entry(second.Index)), "")
+	added := []string{strings.Join(effect.UnknownTool().Words(), " ")}
+	for name, want := range (row{"verdict": nil, "model": nil, "result": "done", "previous": "failed", "effects": added}) {
+		if !reflect.DeepEqual(got[name], want) {
+			t.Errorf("the call has the %s %#v, want %#v", name, got[name], want)
+		}
+	}
+}
+
 func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	var rows []row
 	for _, e := range []*fsm.Entry{
-		{
-			Kind:       fsm.EntryBreaker,
-			TimeMillis: millisMax,
-			Outcome:    fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "ada"}},
-		},
+		{Kind: fsm.EntryVersion, TimeMillis: millisMax},
 		{Kind: fsm.EntryEpoch, TimeMillis: 1 << 62, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{}}},
 		{Kind: fsm.EntryVersion, TimeMillis: 5, AheadMillis: 6},
 	} {
@@ -376,7 +392,7 @@ func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 
 	name := table.Name{Namespace: "f", Table: "a"}
 	stored, _ := contents(t, Config{Lake: forge(t, name, rows, nil)}, name)
-	if got, want := fmt.Sprint(stored), "[map[action:breaker agent:ada entry:text idx:0 time:253402300799999000] "+
+	if got, want := fmt.Sprint(stored), "[map[action:version entry:text idx:0 time:253402300799999000] "+
 		"map[action:epoch entry:text idx:1 time:253402300799999000] map[action:version entry:text idx:2 time:0]]"; got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

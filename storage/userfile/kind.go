@@ -47,7 +47,7 @@ func fileKind(text []byte) string {
 	for _, k := range []struct{ pattern, kind string }{
 		{`^\s*-----BEGIN [A-Z ]*PRIVATE KEY`, "secret key"},
 		{`^\s*ssh-ed25519 `, "public key"},
-		{`(?m)^(rules|labels|thresholds|extends|limits|breaker|composite):`, Constitution},
+		{`(?m)^(rules|labels|thresholds|extends|limits|breaker|disclose):`, Constitution},
 		{`(?m)^(- |  )expect: |^- \{.*\bexpect: `, "file of test cases"},
 	} {
 		if regexp.MustCompile(k.pattern).Match(text) {

@@ -36,6 +36,14 @@ func DecisionOf(c *wire.Call) string {
 	return Decision(c.Decision)
 }
 
+// Result returns the words for a [wire.Call.Result].
+func Result(result string) string {
+	if result == wire.ResultUnknown {
+		return "not reported"
+	}
+	return result
+}
+
 // Effect describes an effect without its labels: "deletes all data".
 func Effect(e effect.Effect) string {
 	e.Labels = ""

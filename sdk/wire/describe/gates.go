@@ -1,137 +1,292 @@
 package describe
 
 import (
+	"cmp"
 	"fmt"
 	"math"
+	"slices"
+	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Part is a piece of a [Finding]: a value that the agent claims, one that the region measured, or other words.
-type Part struct {
-	Text              string
-	Claimed, Measured bool
-}
+// Mark is the result of one check.
+type Mark uint8
 
-// Finding says what a gate found in a proof.
-type Finding []Part
+// The marks. The zero value claims nothing.
+const (
+	NotMeasured Mark = iota
+	Passed
+	Failed
+)
 
-func (f Finding) String() string {
-	var b strings.Builder
-	for _, p := range f {
-		b.WriteString(p.Text)
+// String returns the mark's symbol.
+func (m Mark) String() string {
+	switch m {
+	case Passed:
+		return "✓"
+	case Failed:
+		return "✗"
+	default:
+		return "–"
 	}
-	return b.String()
 }
 
-func claimed(value any) Part  { return Part{Text: fmt.Sprint(value), Claimed: true} }
-func measured(value any) Part { return Part{Text: fmt.Sprint(value), Measured: true} }
+// Gate is one line of a receipt.
+type Gate struct {
+	Name string // such as "fidelity" or "budget"
+	Mark Mark
+	Text string
+	By   fate.Source // who established it
+}
 
-// finding puts the values in place of the underscores in a text.
-func finding(text string, values ...Part) (f Finding) {
-	for _, v := range values {
-		before, after, _ := strings.Cut(text, "_")
-		f = append(f, Part{Text: before}, v)
-		text = after
+// Fate sums up a decision: "FATE 1.00, 3 of 4 measured". It returns "" for nil, because only tool calls are scored.
+func Fate(decision *fate.Decision) string {
+	if decision == nil {
+		return ""
 	}
-	return append(f, Part{Text: text})
+
+	scores := decision.Scores.All()
+	measured := 0
+	for _, score := range scores {
+		if score.Measured() {
+			measured++
+		}
+	}
+	return fmt.Sprintf("FATE %s, %d of %d measured", Score(decision.Composite), measured, len(scores))
 }
 
-// Found says what a gate found in the proof of an entry, if no earlier gate denied it. It returns nil if the gate did
-// not judge the proof.
-func Found(entry *wire.Entry, gate wire.Gate) Finding {
+// Gates returns the lines of a receipt, in the order of the checks. A check that did not run has no line, and a denial
+// has at least one that failed. The receipt's message says what to do about it.
+func Gates(code pci.Code, reason string, details *outcome.Details) []Gate {
+	gates := scoreLines(details)
+	if code != pci.Success {
+		// A score of 0 does not say why a named approval or a request was not accepted.
+		aboutApproval := isAboutApproval(reason) && reason != outcome.ReasonApprovalNeeded
+		if aboutApproval || !slices.ContainsFunc(gates, func(g Gate) bool { return g.Mark == Failed }) {
+			gates = append(gates, denialLine(code, reason, details))
+		}
+		return gates
+	}
+
+	if details.State != "" {
+		gates = append(gates, Gate{"session", Passed, details.Session + ", " + details.State, fate.ByRegion})
+	}
+
+	// Opening a session sets its budget, but checks nothing against it.
+	if details.Budget != nil && details.Fate != nil {
+		gates = append(gates, Gate{"budget", Passed, "call " + Budget(*details.Budget), fate.ByRegion})
+	} else if details.Budget != nil {
+		gates = append(gates, Gate{"budget", NotMeasured, Budget(*details.Budget), fate.ByRegion})
+	}
+
+	if details.NTU != nil {
+		text := fmt.Sprintf("belief %.2f, from the results that the sender reported", details.NTU.Belief)
+		gates = append(gates, Gate{"NTU", NotMeasured, text, fate.BySender})
+	}
+	return gates
+}
+
+// EntryGates is [Gates] for an entry with a receipt and claims. It adds the lines that need the proof: the license, and
+// claims below 1.
+func EntryGates(entry *wire.Entry) []Gate {
 	receipt := entry.Receipt
-	scored := receipt.Fate != nil // only transitions have scores
-	beginsCall := scored && entry.To == "computing"
+	gates := Gates(receipt.Code, receipt.Reason, &receipt.Details)
 
+	// A code does not say which kind of action it denied.
+	stop := wire.GateOf(receipt)
+	if stop != "" && stop != wire.GateFATE && stop != wire.GateStep && stop != wire.GateClaims {
+		gates[len(gates)-1].Name = string(stop)
+	}
+
+	claims := entry.Claims
+	if receipt.Accepted() && receipt.State != "" && claims.Units > 0 {
+		text := fmt.Sprintf("the owner's licenses cover %d %s", claims.Units, claims.Resource)
+		gates = append(gates, Gate{"license", Passed, text, fate.ByRegion})
+	}
+
+	var lower []string
+	if claims.SNR < 1 {
+		lower = append(lower, "SNR "+Score(claims.SNR))
+	}
+	if claims.Ihsan < 1 {
+		lower = append(lower, "Ihsan "+Score(claims.Ihsan))
+	}
+	if len(lower) > 0 {
+		gates = append(gates, Gate{"claimed", NotMeasured, strings.Join(lower, ", "), fate.BySender})
+	}
+	return gates
+}
+
+// Budget says how many calls a session has made: "12 of 1,134 (macro)".
+func Budget(budget outcome.Budget) string {
+	return fmt.Sprintf("%s of %s (%v)", Number(budget.Calls), Number(budget.Limit), budget.Tier)
+}
+
+// Number formats a number with thousands separators: 48,285.
+func Number(n int64) string {
+	digits := strconv.FormatInt(n, 10)
+	for i := len(digits) - 3; i > 0 && digits[i-1] != '-'; i -= 3 {
+		digits = digits[:i] + "," + digits[i:]
+	}
+	return digits
+}
+
+// Owner names who answers for an agent: "owner acme", or "no owner".
+func Owner(owner string) string {
+	if owner == "" {
+		return "no owner"
+	}
+	return "owner " + owner
+}
+
+func scoreLines(details *outcome.Details) (gates []Gate) {
+	decision := details.Fate
+	if decision == nil {
+		return nil
+	}
+
+	scores := &decision.Scores
+	texts := [...]string{
+		fidelityText(details), accountabilityText(details), scores.Transparency.Reason.Phrase(), ethicsText(details),
+	}
+	for i, score := range scores.All() {
+		gate := Gate{Name: score.Name, Text: texts[i], By: score.By}
+
+		// A claim can fail a call, but nobody has measured one that passes.
+		if score.Below(decision.Threshold) {
+			gate.Mark = Failed
+		} else if score.Measured() && score.Reason != fate.ReasonClaimedSNR {
+			gate.Mark = Passed
+		}
+		gates = append(gates, gate)
+	}
+	return gates
+}
+
+func fidelityText(details *outcome.Details) string {
+	reason := details.Fate.Scores.Fidelity.Reason
+	if hidden := details.HiddenEffect(); reason == fate.ReasonHiddenEffect && hidden.Changes() {
+		return "declared no change, but " + Does(hidden)
+	}
+	return reason.Phrase()
+}
+
+func accountabilityText(details *outcome.Details) string {
+	reason := details.Fate.Scores.Accountability.Reason
+	phrase := reason.Phrase()
+	if reason == fate.ReasonApproved {
+		phrase = "the circuit breaker is open, but the call was approved"
+	}
+
+	agent := details.Agent
+	if agent == nil {
+		return phrase
+	}
+
+	standing := fmt.Sprintf("%s, reputation %.2f", Owner(agent.Owner), agent.Reputation)
+	if reason == fate.ReasonBreakerClosed {
+		return standing
+	}
+	return phrase + "; " + standing
+}
+
+func ethicsText(details *outcome.Details) string {
+	score := details.Fate.Scores.Ethics
+	ruling := details.Ruling
+
+	text := score.Reason.Phrase()
 	switch {
-	case gate == wire.GateProof:
-		return finding("valid Ed25519 signature, on time, no replay")
-	case gate == wire.GateClaims:
-		return finding("claimed Ihsan _, claimed SNR _",
-			claimed(Score(entry.Claims.Ihsan)), claimed(Score(entry.Claims.SNR)))
-	case gate == wire.GateRules && (beginsCall || entry.Action == action.MemoryStore):
-		return allowed(entry)
-	case gate == wire.GateNTU && receipt.NTU != nil:
-		short := func(v float64) Part { return measured(fmt.Sprintf("%.2f", v)) }
-		return finding("belief _, entropy _, potential _", short(receipt.NTU.Belief), short(receipt.NTU.Entropy),
-			short(receipt.NTU.Potential))
-	case gate == wire.GateFATE && scored:
-		return fateScores(receipt)
-	case gate == wire.GateStep && receipt.State != "":
-		return finding("the session is in state _", measured(receipt.State))
-	case gate == wire.GateStep, gate == wire.GateMarket, gate == wire.GateGini, gate == wire.GateAction:
-		return finding("allowed")
-	case gate == wire.GateBudget && receipt.Budget != nil:
-		left := receipt.Budget.Left
-		seconds := fmt.Sprintf("%.1f", float64(left.TimeMillis)/1000)
-		return finding("tier _: _ tokens and _ s left",
-			measured(receipt.Budget.Tier), measured(left.Tokens), measured(seconds))
-	case gate == wire.GateBudget && scored:
-		return finding("not exceeded")
-	case gate == wire.GateLicense && scored && entry.Claims.Units > 0:
-		return finding("the owner holds _", claimed(fmt.Sprint(entry.Claims.Units, " ", entry.Claims.Resource)))
-	case gate == wire.GateLicense && scored:
-		return finding("none needed")
+	case score.Reason == fate.ReasonClaimedSNR:
+		text = "no rule objects; the sender claims an SNR of " + Score(float64(score.Value))
+	case ruling == nil:
+	case score.Reason == fate.ReasonRuleDenies, score.Reason == fate.ReasonRuleAsks:
+		text = ruleText(ruling)
+	case score.Reason == fate.ReasonApproved:
+		text = approvalText(ruling)
 	}
 
-	return nil
+	if rating := details.Targets; rating != nil {
+		return text + "; " + snrText(rating)
+	}
+	if score.Reason == fate.ReasonNoObjection {
+		return text + "; SNR not measured"
+	}
+	return text
 }
 
-// fateScores shows the scores of a receipt that has them.
-func fateScores(receipt *wire.Receipt) Finding {
-	text := "F _ × A _ × T _ × E _ = _"
-	if !IsProduct(receipt.Fate) {
-		text = "F _, A _, T _, E _: geometric mean _"
-	}
+func snrText(rating *outcome.Rating) string {
+	const ihsanMin = 0.95
 
-	s := receipt.Fate.Scores
-	ethics := claimed(Score(s.Ethics))
-	remark := "at least " + Score(receipt.Fate.Threshold)
-	if wire.GateOf(receipt) == wire.GateRules {
-		ethics = measured(Score(s.Ethics))
-		remark = "E is the measured SNR; the rule decides"
+	text := "the sender measured SNR " + rating.String()
+	if rating.MeasuredSNR >= ihsanMin {
+		text += " (Ihsan)"
 	}
-
-	return finding(text+" ("+remark+")",
-		measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)), ethics,
-		measured(Score(receipt.Fate.Composite)))
+	return text
 }
 
-// allowed says what the rules allowed a step to do.
-func allowed(e *wire.Entry) Finding {
-	const asClaimed = ", as the agent claims" // the region cannot see what a step really does
-
-	switch ruling := e.Receipt.Ruling; {
-	case ruling != nil && ruling.Rule != "" && ruling.Effect == effect.Effect{}:
-		return finding("a person approved it, as rule _ requires", Part{Text: ruling.Rule})
-	case ruling != nil && ruling.Rule != "":
-		return finding("may _"+asClaimed+": a person approved it, as rule _ requires",
-			claimed(ruling.Effect), Part{Text: ruling.Rule})
-	case e.Sent == nil, e.Action == action.MemoryStore:
-		return finding("no rule is against it")
-	case len(e.Sent.Effects) == 0:
-		return finding("_"+asClaimed, claimed("no effects"))
+func ruleText(ruling *outcome.RuleDecision) string {
+	if ruling.Verdict == effect.Ask {
+		return "rule " + ruling.Rule + " requires approval"
 	}
-	var effects []Part
-	for _, one := range e.Sent.Effects {
-		effects = append(effects, claimed(one))
-	}
-	return finding("may _"+strings.Repeat("; may _", len(effects)-1)+asClaimed, effects...)
+	return "rule " + ruling.Rule
 }
 
-const scoreTolerance = 1e-9 // as in FATE's comparison
+func approvalText(ruling *outcome.RuleDecision) string {
+	text := "approved by " + cmp.Or(ruling.ApprovedBy, ruling.Approver)
+	switch ruling.Approval {
+	case outcome.ApprovalClick:
+		text = "approved by a click that an attended agent reported"
+	case outcome.ApprovalStanding:
+		text += " in advance"
+	}
 
-// IsProduct reports whether the composite is the product of the four scores. Otherwise it is their geometric mean.
-func IsProduct(v *fate.ScoreDecision) bool {
-	s := v.Scores
-	return math.Abs(s.Fidelity*s.Accountability*s.Transparency*s.Ethics-v.Composite) <= scoreTolerance
+	if ruling.Rule != "" {
+		text += ", as rule " + ruling.Rule + " requires"
+	}
+	return text
 }
+
+func isAboutApproval(reason string) bool {
+	return strings.HasPrefix(reason, "approval-") || strings.HasPrefix(reason, "request-")
+}
+
+// denialLine returns the line of a denial that no FATE score explains.
+func denialLine(code pci.Code, reason string, details *outcome.Details) Gate {
+	gate := Gate{Name: "proof", Mark: Failed, Text: cmp.Or(reason, code.String()), By: fate.ByRegion}
+	switch {
+	case code == pci.RejectFateViolation && isAboutApproval(reason):
+		gate.Name = "approval"
+	case code == pci.RejectFateViolation && details.Ruling != nil:
+		gate.Name = "ethics"
+		gate.Text = ruleText(details.Ruling)
+	case code == pci.RejectFateViolation:
+		gate.Name = "FATE"
+	case code == pci.RejectIhsanBelowMin, code == pci.RejectSNRBelowMin:
+		gate.Name = "claims"
+	case code == pci.RejectPolicyMismatch:
+		gate.Name = "policy"
+	case code == pci.RejectBudgetExceeded:
+		gate.Name = "budget"
+		if reason == outcome.ReasonBudgetExceeded && details.Budget != nil {
+			gate.Text = "used up: " + Budget(*details.Budget)
+		}
+	case details.Unlicensed != nil:
+		gate.Name = "license"
+	case code == pci.RejectStateMismatch, details.Session != "":
+		gate.Name = "session"
+	}
+	return gate
+}
+
+// scoreTolerance keeps a rounding error of floating point from lowering the last digit.
+const scoreTolerance = 1e-9
 
 // Score formats a score with two to four decimals. It rounds down, so that a score never seems to reach a limit that it
 // missed.
@@ -140,19 +295,8 @@ func Score(v float64) string {
 	return strings.TrimSuffix(strings.TrimSuffix(text, "0"), "0")
 }
 
-// Advice returns the message of a denial for a place that shows FATE's scores already.
-func Advice(r *wire.Receipt) string {
-	if _, rest, found := strings.Cut(r.Message, ". "); found && wire.GateOf(r) == wire.GateFATE {
-		return rest
-	}
-	return r.Message
-}
-
 // Reason shortens the message of a denial for a row of a table.
 func Reason(gate wire.Gate, message string) string {
-	if _, advice, found := strings.Cut(message, "To make it pass: "); found {
-		message = "to pass, " + advice
-	}
 	first, _, _ := strings.Cut(message, ". ")
 	return gate.Title() + ": " + strings.TrimSuffix(first, ".")
 }

@@ -35,7 +35,7 @@ func RulesOf(c *wire.Call) string {
 	return strings.Join(names, ", ")
 }
 
-// Cleared names the rules whose conditions the agent's machine found false.
+// Cleared names the rules whose conditions were false.
 func Cleared(c *wire.Call) string {
 	var names []string
 	for _, id := range c.Cleared {

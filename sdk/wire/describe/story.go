@@ -21,8 +21,8 @@ func Story(c *wire.Call) []string {
 
 func story(call *wire.Call) []string {
 	wanted := "make this call"
-	if call.JudgedTool != "" {
-		wanted = "call " + call.JudgedTool
+	if call.Tool != "" {
+		wanted = "call " + call.Tool
 	}
 	if call.Main != nil {
 		wanted = To(*call.Main)
@@ -116,15 +116,15 @@ func result(c *wire.Call) string {
 	}
 
 	switch c.Result {
-	case "done":
+	case wire.ResultDone:
 		return " It finished" + took + "."
-	case "failed":
+	case wire.ResultFailed:
 		return " It failed" + took + "."
-	case "refused":
+	case wire.ResultRefused:
 		return " A person refused it in the agent’s program."
-	case "blocked":
+	case wire.ResultBlocked:
 		return " The agent’s program did not run it."
-	case "unknown":
+	case wire.ResultUnknown:
 		return " Nobody reported how it ended."
 	}
 

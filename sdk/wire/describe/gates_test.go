@@ -1,0 +1,79 @@
+package describe_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/ntu"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
+	scored := func(facts fate.Facts) *fate.Decision {
+		facts.MeasuredSNR = fate.NotMeasured
+		return new(fate.Evaluate(&facts, 0.95))
+	}
+
+	for name, c := range map[string]struct {
+		code    pci.Code
+		reason  string
+		details outcome.Details
+		want    []string
+	}{
+		"an accepted call": {
+			details: outcome.Details{
+				Session: "s1", State: "computing",
+				Fate:   scored(fate.Facts{Input: fate.InputAnalyzed, ClaimedSNR: 1}),
+				Agent:  &outcome.AgentStatus{Owner: "acme", Reputation: 0.83},
+				Budget: &outcome.Budget{Tier: budget.Macro, Calls: 12, Limit: 1134},
+			},
+			want: []string{
+				"FATE 1.00, 3 of 4 measured",
+				"✓ fidelity: the leader analyzed the input (leader)",
+				"✓ accountability: owner acme, reputation 0.83 (region)",
+				"– transparency: nothing demanded (region)",
+				"✓ ethics: no rule objects; SNR not measured (region)",
+				"✓ session: s1, computing (region)",
+				"✓ budget: call 12 of 1,134 (macro) (region)",
+			},
+		},
+		"a private call with a used approval": {
+			code: pci.RejectFateViolation, reason: outcome.ReasonApprovalSpent,
+			details: outcome.Details{
+				Fate:   scored(fate.Facts{RuleAsks: true, ClaimedSNR: 1}),
+				Agent:  &outcome.AgentStatus{Reputation: 0.7},
+				Ruling: &outcome.RuleDecision{Rule: "payment", Verdict: effect.Ask},
+			},
+			want: []string{
+				"FATE 0.00, 2 of 4 measured",
+				"– fidelity: input is private, so the effects are the sender's word (sender)",
+				"✓ accountability: no owner, reputation 0.70 (region)",
+				"– transparency: nothing demanded (region)",
+				"✗ ethics: rule payment requires approval (region)",
+				"✗ approval: approval-spent (region)",
+			},
+		},
+		"a step that is no call": {
+			details: outcome.Details{Session: "s1", State: "terminated", NTU: &ntu.State{Belief: 0.6}},
+			want: []string{
+				"",
+				"✓ session: s1, terminated (region)",
+				"– NTU: belief 0.60, from the results that the sender reported (sender)",
+			},
+		},
+	} {
+		got := []string{describe.Fate(c.details.Fate)}
+		for _, gate := range describe.Gates(c.code, c.reason, &c.details) {
+			got = append(got, fmt.Sprintf("%v %s: %s (%v)", gate.Mark, gate.Name, gate.Text, gate.By))
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s reads\n%q, want\n%q", name, got, c.want)
+		}
+	}
+}
