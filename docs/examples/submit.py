@@ -1,4 +1,4 @@
-"""Opens a session and makes its first transition, with Python's standard library and the openssl program.
+"""Submits a tool call and ends its session, with Python's standard library and the openssl program.
 
 usage: python3 submit.py KEY_FILE
 
@@ -113,8 +113,7 @@ def agent_of(public):
 
 def submit(key_file, agent_id, action, data, state_hash=""):
     policy = call("GET", "/v1/policy")
-    if action == "session.open":  # every later step names the digest of the step before it
-        state_hash = policy["document_digest"]
+    state_hash = state_hash or policy["document_digest"]  # a first call names the document, a later step the one before it
     envelope = {
         "version": "1.0.0",
         "envelope_id": str(uuid.uuid4()),
@@ -122,7 +121,7 @@ def submit(key_file, agent_id, action, data, state_hash=""):
         "nonce": secrets.token_hex(32),
         "sender": {"agent_type": "PAT", "agent_id": agent_id, "public_key": public_key(key_file)},
         "payload": {"action": action, "data": data, "policy_hash": policy["policy_hash"], "state_hash": state_hash},
-        "metadata": {"ihsan_score": 0.99, "snr_score": 0.95, "urgency": "REAL_TIME"},
+        "metadata": {"ihsan_score": 1.0, "snr_score": 1.0, "urgency": "REAL_TIME"},
     }
     envelope["signature"] = {"algorithm": "ed25519", "value": sign(key_file, digest(envelope)).hex(),
                              "signed_fields": ["version", "envelope_id", "timestamp", "nonce", "sender", "payload", "metadata"]}
@@ -136,10 +135,10 @@ def show(receipt):
 
 def main(key_file):
     agent_id, name = agent_of(public_key(key_file)), "python-" + secrets.token_hex(4)
-    opened = show(submit(key_file, agent_id, "session.open", {"region": call("GET", "/v1/policy")["region"], "session": name}))
-    show(submit(key_file, agent_id, "session.transition", {
-        "session": name, "to": "active", "operation": "look_up_naïve_😀", "operation_type": "read", "intent": "look up naïve 😀",
-        "input": {"words": 2}, "meta": {"description": "what a step must say: docs/reference/http.md"}}, opened["head"]))
+    first = show(submit(key_file, agent_id, "session.transition", {
+        "region": call("GET", "/v1/policy")["region"], "session": name, "tool": "Bash", "input": {"command": "echo naïve 😀"}}))
+    # A program that runs the command adds "previous": "done" or "failed" to its next step.
+    show(submit(key_file, agent_id, "session.transition", {"session": name, "to": "terminated"}, first["head"]))
 
 if __name__ == "__main__":
     if len(sys.argv) != 2 or sys.argv[1].startswith("-"):

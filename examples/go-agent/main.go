@@ -16,7 +16,6 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/shell"
 )
 
 func main() {
@@ -46,8 +45,7 @@ func run(node, out string) error {
 	}
 	name := fmt.Sprintf("builder-%.4x", key.Public())
 
-	// The region's rules match effects, which shell.Effects derives from each command.
-	session, err := region.OpenSession(ctx, name, client.Sender{Key: key, AgentID: name, Effects: shell.Effects})
+	session, err := region.OpenSession(ctx, name, client.Sender{Key: key, AgentID: name})
 	if err != nil {
 		return fmt.Errorf("open a session (is `bizra dev` running?): %w", err)
 	}
@@ -73,13 +71,7 @@ func run(node, out string) error {
 
 // step asks the region about a command, and records the result. A denial is a receipt, and not an error.
 func step(ctx context.Context, session *client.Recorder, command string) (*client.Receipt, error) {
-	action := client.Action{
-		Operation:   "run a command",
-		Type:        "execute",
-		Input:       map[string]any{"command": command},
-		Description: "Builds the release.",
-	}
-
+	action := client.Action{Tool: "Bash", Input: map[string]any{"command": command}}
 	receipt, err := session.Do(ctx, action, func(context.Context) error {
 		fmt.Println("allowed:", command) // a real agent runs the command here
 		return nil

@@ -59,7 +59,6 @@ type item struct {
 	Result
 	number int             // from 1
 	step   *client.Payload // nil unless it is signed in a chain
-	route  bool            // add data.via
 	cured  bool            // it was signed again once, under a newer policy
 	done   bool
 }
@@ -73,11 +72,15 @@ func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
 }
 
 // Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's
-// only tip. The error is [ErrNoKey] if the batch has no key. Add may flush, and then has the errors of [Batch.Flush].
+// only tip. A call opens its session if that does not exist.
+// The error is [ErrNoKey] if the batch has no key. Add may flush, and then has the errors of [Batch.Flush].
 func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 	switch {
 	case b.Sender.Key == nil:
 		return ErrNoKey
+	case action.Of(p.Action).Name == "":
+		return fmt.Errorf(`the action %.80q is not known: a tool call is {"session": …, "tool": …, "input": …}`,
+			p.Action)
 	case p.Session() != "" && p.StateHash == nil:
 		return b.addStep(ctx, &item{step: p})
 	case p.Builds() && p.StateHash == nil:
@@ -92,6 +95,18 @@ func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 		b.chainOf(p.Session()).Reset(client.Tip{Head: fmt.Sprintf("%x", proof.Digest())})
 	}
 	return b.AddSigned(ctx, proof.Submission())
+}
+
+// Submit signs one step of a session and sends it.
+func (b *Batch) Submit(ctx context.Context, p *client.Payload) error {
+	err := b.addStep(ctx, &item{step: p})
+	if err == nil {
+		err = b.Flush(ctx)
+	}
+	if e, ok := errors.AsType[*ItemError](err); ok {
+		return e.Err
+	}
+	return err
 }
 
 // leaveChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
@@ -198,13 +213,14 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 				it.step.Session(), ErrOffline)
 		}
 		tip, err := b.Region.Tip(ctx, it.step.Session())
-		if err != nil {
+		opens := it.step.IsCall() && errors.Is(err, client.ErrNotFound)
+		if err != nil && !opens {
 			return err
 		}
 		steps.Reset(tip)
 	}
 
-	step := client.Step[*item]{ID: it, Payload: it.step, AsIs: !it.route}
+	step := client.Step[*item]{ID: it, Payload: it.step}
 	link, err := steps.Sign(step, func(p *client.Payload) (*client.Proof, error) { return b.complete(ctx, p) })
 	it.Submission = link.Submission
 

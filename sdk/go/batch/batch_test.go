@@ -86,8 +86,10 @@ func open(session string) string {
 }
 
 func step(session, to string) string {
-	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":%q,"operation":"look","operation_type":"read","input":"a","meta":{"description":"Looks."}}}`,
-		session, to)
+	if to == "computing" {
+		return fmt.Sprintf(`{"session":%q,"tool":"look","input":"a"}`, session)
+	}
+	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":%q}}`, session, to)
 }
 
 func noProgress(int, int64) {}
@@ -108,6 +110,16 @@ func TestRequests(t *testing.T) {
 		says     string
 	}{
 		"the steps of a session go together": {lines: work, requests: []int{4}, outcomes: "++++"},
+		"a first call opens its session": {
+			lines:    []string{step("a", "computing"), step("a", "computing"), step("a", "terminated")},
+			requests: []int{3},
+			outcomes: "+++",
+		},
+		"a denied first call leaves that to the next": {
+			lines:    []string{`{"session":"a","tool":"look","previous":"done"}`, step("a", "computing")},
+			requests: []int{2, 1},
+			outcomes: "-+",
+		},
 		"two sessions in step": {
 			lines:    []string{open("a"), open("b"), step("a", "active"), step("b", "active")},
 			requests: []int{4},

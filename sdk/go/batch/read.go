@@ -16,8 +16,8 @@ import (
 const itemBytesMax = 1 << 20
 
 // ErrNoProof indicates an object that is something else than a proof.
-var ErrNoProof = errors.New(`it is neither a signed envelope (it has no "payload") ` +
-	`nor a bare payload (it has no "action")`)
+var ErrNoProof = errors.New(`it is neither a tool call (it has no "session"), ` +
+	`nor a signed envelope (it has no "payload"), nor a bare payload (it has no "action")`)
 
 // ItemError says which item of the input could not be submitted.
 type ItemError struct {
@@ -96,7 +96,7 @@ func (b *Batch) addText(ctx context.Context, data []byte) error {
 	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with texts beside it
 		return b.AddSigned(ctx, data)
 	}
-	if form["action"] == nil {
+	if form["action"] == nil && form["session"] == nil {
 		return ErrNoProof
 	}
 

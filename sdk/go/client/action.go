@@ -1,9 +1,9 @@
 package client
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
@@ -12,41 +12,46 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Action describes something that an agent wants to do. The region refuses an action without enough description, so set
-// Operation, Input and Description. [Sender.Texts] decides where Input and Description are stored. By default they are
-// outside the ledger, and can be erased.
+// Action is a tool call. Only Tool is required, and the region derives the call's effects from Input.
+// [Sender.Texts] decides where Input and Description are stored. By default they are erasable attachments.
 type Action struct {
-	Operation   string // what the agent does, such as "deploy the shop"; it stays in the ledger for ever
-	Type        string // read, write, delete, send, or another word if it may do several of these; default: execute
-	Input       any    // arguments of the action; encoding/json must be able to encode them
+	Tool        string // such as Bash or refund; rules select the call by it, and it stays in the ledger permanently
+	Input       any    // the tool's arguments; encoding/json must be able to encode them
 	Description string // for people who read the record
-	// Effects are what the action changes or reads. If they are nil, they are derived from a command, or signed as
-	// unknown: see [Payload.WithEffects].
+
+	// Previous is the result of the session's running call. Leave it empty if that is not known. A [Recorder] sets it.
+	Previous session.Result
+	// Tier chooses the budget in a session's first call: nano, micro, meso, macro or mega.
+	Tier string
+
+	// Effects are what the caller knows that the call does. The region adds what it finds. An empty list that is not
+	// nil claims that the call changes nothing. See also [Payload.WithEffects].
 	Effects []effect.Effect
 	// Targets give the measured SNR. With noise, one of the effects must have the origin [effect.Outside].
 	Targets effect.Targets
 
-	Task     string // chooses the tier of the budget, such as analyze; default: transform
-	Tokens   int64  // to charge to the budget
 	Resource string // compute resource that the action needs a license for, such as gpu
 	Units    int64  // of that resource
 	Approval string // [Grant.Call] of a person's approval, if a rule requires one; see [Client.WithApproval]
 
-	Tool    string           // the name by which rules select the action; default: Operation
+	// The region derives these from Input. They matter for a private input, and for conditions that need more than it.
 	Amounts map[string]int64 // the arguments that limits add up, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of the conditions that the agent found false; all others apply
 
 	request *detached.Text // what approvers read, if the action only asks
+	result  session.Result // of a call that has already run
+	took    time.Duration
 }
 
-// Transition returns the payload that takes a session to a state with this action. The state of a running action is
-// computing. via are the states that it passes through. A [Chain] finds them by itself.
-func (a Action) Transition(id string, to session.State, via ...session.State) (*Payload, error) {
+// Transition returns the payload that takes a session to a state. A tool call leads to computing. For any other state,
+// leave out the fields that describe a call. The region finds the path from the session's current state.
+func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	data := a.data()
-	var names []string
-	for _, state := range via {
-		names = append(names, state.String())
-		data["via"] = names
+	if a.Previous != session.NotReported {
+		data["previous"] = a.Previous
+	}
+	if a.Tier != "" {
+		data["tier"] = a.Tier
 	}
 	if a.request == nil {
 		return transition(id, to, data)
@@ -65,10 +70,14 @@ func (a Action) Transition(id string, to session.State, via ...session.State) (*
 	return payload, err
 }
 
+// data returns the fields that describe the call itself, wherever it stands in a session.
 func (a Action) data() map[string]any {
-	data := map[string]any{
-		"operation": a.Operation, "operation_type": cmp.Or(a.Type, "execute"), "intent": a.Operation,
-		"input": a.Input, "meta": map[string]any{"description": a.Description},
+	data := map[string]any{}
+	if a.Input != nil {
+		data["input"] = a.Input
+	}
+	if meta := a.meta(); len(meta) > 0 {
+		data["meta"] = meta
 	}
 	if a.Effects != nil {
 		data["effects"] = membersOf(effect.Normalize(a.Effects))
@@ -85,14 +94,8 @@ func (a Action) data() map[string]any {
 	if len(a.Cleared) > 0 {
 		data["cleared"] = a.Cleared
 	}
-	if a.Task != "" {
-		data["task"] = a.Task
-	}
 	if a.Approval != "" {
 		data["approval"] = a.Approval
-	}
-	if a.Tokens != 0 {
-		data["use"] = map[string]any{"tokens": a.Tokens}
 	}
 	if a.Resource != "" {
 		data["resource"] = map[string]any{"type": a.Resource, "quantity": a.Units}
@@ -100,23 +103,28 @@ func (a Action) data() map[string]any {
 	return data
 }
 
-// Move returns the action of a transition that only leads a session from one action to the next.
-func Move() Action {
-	return ownAction("move_session", "Leads the session from one action to the next.")
+func (a Action) meta() map[string]any {
+	meta := map[string]any{}
+	if a.Description != "" {
+		meta["description"] = a.Description
+	}
+	if a.result != session.NotReported {
+		meta["result"] = a.result
+		meta["took_ms"] = a.took.Milliseconds()
+	}
+	return meta
 }
 
-func ownAction(operation, description string) Action {
-	return Action{Operation: operation, Type: "session", Input: map[string]any{}, Description: description}
-}
-
-// Opening returns the payload that opens a session.
+// Opening returns the payload that opens a session without a call. A first call also opens its session.
 func Opening(id string) (*Payload, error) {
 	return payloadOf(action.SessionOpen, map[string]any{"session": id})
 }
 
 func transition(id string, to session.State, data map[string]any) (*Payload, error) {
 	data["session"] = id
-	data["to"] = to.String()
+	if to != session.Computing {
+		data["to"] = to.String()
+	}
 	return payloadOf(action.SessionTransition, data)
 }
 

@@ -30,7 +30,7 @@ import (
 // The region remembers envelopes for limits.history_days. After that, one whose receipt was lost counts as [Dead]. Its
 // step is then recorded twice, which is better than never.
 //
-// The zero Chain is that of a session that is not open yet. Its first step must be a session.open.
+// The zero Chain is that of a session that is not open yet. Its first transition opens it, as does a session.open.
 type Chain[T any] struct {
 	tip      Tip // newest node that the region is known to have
 	ahead    Tip // node that the next step builds on
@@ -48,8 +48,6 @@ type Step[T any] struct {
 	// Denied predicts that the region refuses the step. The step then makes no node, and the next one names the same
 	// parent. Predict by the policy that you sign. A wrong prediction costs time, but does no harm.
 	Denied bool
-	// AsIs adds no data.via, and leaves it to the region to refuse a transition that the session's table forbids.
-	AsIs bool
 }
 
 // Link is a signed step that is not settled yet.
@@ -93,10 +91,6 @@ type Settlement[T any] struct {
 	ProofResult
 }
 
-// ErrNoRoute indicates a transition to a state that the session cannot reach in one step. A session in computing needs
-// a result first: validated or failed. Only such a session can become validated.
-var ErrNoRoute = errors.New("the session cannot reach that state in one step")
-
 // Reset continues the chain from a tip, or from the zero Tip if the session is not open. It abandons the pending
 // envelopes. They may still be recorded, so never sign their steps again.
 func (c *Chain[T]) Reset(tip Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
@@ -126,23 +120,11 @@ func (c *Chain[T]) Room() int {
 // Pending returns the envelopes to send, in order. The slice is valid until the next call that changes the chain.
 func (c *Chain[T]) Pending() []Link[T] { return c.links }
 
-// Via returns the states that the next step must pass through to reach a state. The error matches [ErrNoRoute].
-func (c *Chain[T]) Via(to session.State) (via []string, err error) {
-	at, ok := session.ParseState(c.ahead.State)
-	for ok {
-		at, ok = at.Toward(to)
-		if ok && at == to {
-			return via, nil
-		}
-		ok = ok && at.Passable() && len(via) < session.ViaMax
-		via = append(via, at.String())
-	}
-	return nil, fmt.Errorf("from %q to %q: %w", c.ahead.State, to, ErrNoRoute)
-}
-
-// Sign adds state_hash and data.via to a step, has it signed, and appends it to the pending envelopes. The function
+// Sign adds state_hash to a step, has it signed, and appends it to the pending envelopes. The function
 // sign usually calls [Complete]. After an error, the chain is unchanged.
-// The error matches [ErrNoRoute] if the session cannot reach the step's state. An error of sign is returned as it is.
+// An error of sign is returned as it is.
+//
+// The caller sets data.previous, and only if [Chain.Ahead] is the call whose result it knows.
 func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
 	if c.Room() == 0 {
 		return Link[T]{}, errors.New("sign a step: the chain has no room until its pending steps are settled")
@@ -177,33 +159,20 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 		return &payload, session.Init.String(), nil
 	case !payload.Builds():
 		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", payload.Action)
-	case c.ahead.Head == "":
+	case c.ahead.Head == "" && payload.Action != action.SessionTransition:
 		return nil, "", errors.New("sign a step: the session is not open")
 	}
 
+	// [Complete] replaces an empty head by the digest of the federation document.
 	payload.StateHash = new(c.ahead.Head)
 	if payload.Action == action.SessionBranch || payload.Action == action.SessionMerge {
 		return &payload, c.ahead.State, nil
 	}
 
-	name := payload.Data.At("to").String()
-	to, known := session.ParseState(name)
-	if _, has := payload.Data.Get("via"); has || !known || next.AsIs {
-		return &payload, name, nil
+	if payload.IsCall() {
+		return &payload, session.Computing.String(), nil
 	}
-
-	// The region applies its rules before the session's table, so a step that they deny needs no route.
-	via, err := c.Via(to)
-	if err != nil && !next.Denied {
-		return nil, "", err
-	}
-	if len(via) > 0 {
-		if payload.Data, err = withMember(payload.Data, "via", via); err != nil {
-			return nil, "", fmt.Errorf("sign a step: %w", err)
-		}
-	}
-
-	return &payload, to.String(), nil
+	return &payload, payload.Data.At("to").String(), nil
 }
 
 // Restore appends an envelope that an earlier process signed and may have sent. Call it after [Chain.Reset], in the
@@ -314,8 +283,9 @@ func (c *Chain[T]) statusInBatch(
 		return Undecided, true
 	}
 
-	// If the region refuses the newest tip that we know, another client has changed the session.
-	buildsOnKnownTip := link.parent == c.tip.Head || link.parent == ""
+	// If the region refuses the newest tip that we know, another client has changed the session. If it refuses a first
+	// transition, the session exists already or the federation document has changed.
+	buildsOnKnownTip := link.parent == c.tip.Head || link.parent == "" || c.tip.Head == ""
 	if status == Dead && buildsOnKnownTip {
 		c.outdated = true
 	}
@@ -331,7 +301,7 @@ func (c *Chain[T]) advanceTip(link *Link[T], receipt *Receipt) {
 	}
 }
 
-// halvedMax leaves room for two steps: a call and its result.
+// halvedMax leaves room for two steps, such as a call and the closing of its session.
 const halvedMax = 8
 
 func (c *Chain[T]) endBatch() {

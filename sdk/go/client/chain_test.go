@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -35,8 +37,8 @@ type world struct {
 	before   func()     // is called before each line
 	lose     func() (request, answer bool)
 	seen     []string       // lines that the network may deliver again
-	entries  map[string]int // by the operation of the step; without those that an old policy caused
-	accepted []string       // operations, in order
+	entries  map[string]int // by the tool of the step; without those that an old policy caused
+	accepted []string       // tools and reported results, in order
 	requests []int
 	limited  int // proofs that were refused for now
 }
@@ -72,15 +74,20 @@ func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, erro
 			Region:         "a",
 			PolicyHash:     d.Constitution.PolicyHash(),
 			DocumentDigest: fmt.Sprintf("%x", d.Digest()),
+			Constitution:   d.Constitution.Canonical(),
 		})
-	case r.URL.Path == "/v1/sessions/s":
-		s, err := w.View().Session("s")
+	case strings.HasPrefix(r.URL.Path, "/v1/sessions/"):
+		s, err := w.View().Session(path.Base(r.URL.Path))
 		if err != nil {
 			return problem(404), nil //nolint:nilerr // the node answers
 		}
-		return reply(client.Session{
-			Tips: []client.Tip{{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}},
-		})
+
+		last := client.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}
+		shown := client.Session{Last: last, Budget: s.Budget}
+		if len(s.Tips) > 0 {
+			shown.Tips = []client.Tip{last}
+		}
+		return reply(shown)
 	}
 
 	lines := strings.Split(strings.TrimSpace(body), "\n")
@@ -122,7 +129,11 @@ func (w *world) apply(line string) *client.Receipt {
 	env := must(pci.Decode([]byte(line)))
 	w.Now = time.Now().UnixMilli()
 	r := w.Submit(env)[0]
-	name, _ := env.Payload.Data.Get("operation")
+	if previous := env.Payload.Data.At("previous").String(); r.Accepted() && !r.Repeated && previous != "" {
+		w.accepted = append(w.accepted, previous)
+	}
+
+	name := env.Payload.Data.At("tool")
 	if r.HasEntry && !r.Repeated && r.Code != pci.RejectPolicyMismatch && name.String() != "" {
 		w.entries[name.String()]++
 		if r.Accepted() {
@@ -158,9 +169,9 @@ func (w *world) at(line int, f func()) {
 
 // numbered returns an action that has its number as its name. The rules deny it if it is harmful.
 func numbered(n int, harmful bool) client.Action {
-	a := client.Action{Operation: fmt.Sprint("call_", n), Type: "read", Input: n, Description: "A call of a test."}
+	a := client.Action{Tool: fmt.Sprint("call_", n), Input: n, Description: "A call of a test."}
 	if harmful {
-		a.Type, a.Effects = "delete", []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true}}
+		a.Effects = []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true}}
 	}
 	return a
 }
@@ -169,20 +180,20 @@ func everyFifth(n int) bool { return n%5 == 2 }
 func never(int) bool        { return false }
 
 // wrong says how the ledger differs from calls that are each recorded once, in order, with a result for each allowed
-// one.
+// one. The last result may still be on its way.
 func (w *world) wrong(calls int, harmful func(int) bool) error {
 	var want []string
 	for n := range calls {
-		name := numbered(n, false).Operation
+		name := numbered(n, false).Tool
 		if w.entries[name] != 1 {
 			return fmt.Errorf("%s has %d entries", name, w.entries[name])
 		}
 		if !harmful(n) {
-			want = append(want, name, "record_result")
+			want = append(want, name, "done")
 		}
 	}
 
-	if !slices.Equal(w.accepted, want) {
+	if !slices.Equal(w.accepted, want) && !slices.Equal(w.accepted, want[:len(want)-1]) {
 		return fmt.Errorf("the session has the steps %v, want %v", w.accepted, want)
 	}
 	return nil
@@ -238,27 +249,29 @@ type plan struct {
 	impatient          bool // it breaks the rule, and signs again whatever has no receipt with an entry
 }
 
-// follow runs a plan. Step 2n is call n, and step 2n+1 is its result. It gives up if the session is in an unexpected
-// state.
+// follow runs a plan. Its first accepted call opens the session.
 func (w *world) follow(p plan) {
-	w.open()
 	var c client.Chain[int]
 	var known client.Context
 	refresh := func(ctx context.Context) error {
 		context, err1 := w.client.Context(ctx)
 		tip, err2 := w.client.Tip(ctx, "s")
+		if errors.Is(err2, client.ErrNotFound) {
+			err2 = nil
+		}
 		known = context
 		c.Reset(tip)
 		return errors.Join(err1, err2)
 	}
 
 	w.persist(refresh)
-	done, ran := map[int]bool{}, map[int]bool{}
+	done := map[int]bool{}
 	for range 1000 {
 		if c.Outdated() {
 			w.persist(refresh)
 		}
-		if !w.signPlan(&c, p, known, done, ran) || len(c.Pending()) == 0 {
+		w.signPlan(&c, p, known, done)
+		if len(c.Pending()) == 0 {
 			return
 		}
 
@@ -278,7 +291,7 @@ func (w *world) follow(p plan) {
 
 		for _, s := range c.Take(results, time.Now()) {
 			if s.Status == client.Recorded {
-				done[s.ID], ran[s.ID] = true, s.Receipt.Accepted()
+				done[s.ID] = true
 			}
 		}
 
@@ -288,31 +301,19 @@ func (w *world) follow(p plan) {
 	}
 }
 
-func (w *world) signPlan(c *client.Chain[int], p plan, known client.Context, done, ran map[int]bool) bool {
-	sign := func(id int, a client.Action, to session.State, denied bool) bool {
-		if done[id] || c.Room() == 0 {
-			return true
-		}
-		_, err := c.Sign(client.Step[int]{ID: id, Payload: must(a.Transition("s", to)), Denied: denied},
-			func(p *client.Payload) (*client.Proof, error) { return client.Complete(p, w.sender, known) })
-		return err == nil
-	}
-
-	result := client.Action{Operation: "record_result", Type: "session", Input: 0, Description: "A result of a test."}
-	for n := range p.calls { // the session may wait for a result
-		if ran[2*n] && !sign(2*n+1, result, session.Validated, false) {
-			return false
-		}
-	}
-
+func (w *world) signPlan(c *client.Chain[int], p plan, known client.Context, done map[int]bool) {
 	for n := range p.calls {
-		if !done[2*n] && (!sign(2*n, numbered(n, p.harmful(n)), session.Computing, p.predicted(n)) ||
-			!p.predicted(n) && !sign(2*n+1, result, session.Validated, false)) {
-			return false
+		if done[n] || c.Room() == 0 {
+			continue
 		}
-	}
 
-	return true
+		call := numbered(n, p.harmful(n))
+		if c.Ahead().Head != "" {
+			call.Previous = session.ResultDone
+		}
+		step := client.Step[int]{ID: n, Payload: must(call.Transition("s", session.Computing)), Denied: p.predicted(n)}
+		must(c.Sign(step, func(p *client.Payload) (*client.Proof, error) { return client.Complete(p, w.sender, known) }))
+	}
 }
 
 // TestChainRecordsEachStepOnce: the network loses, delays and repeats, and the client crashes. A client that signs
@@ -343,12 +344,12 @@ func TestChainRecordsEachStepOnce(t *testing.T) {
 func TestChainPredictsDenials(t *testing.T) {
 	for name, c := range map[string]struct {
 		harmful, predicted func(int) bool
-		requests           []int // the first opens the session
+		requests           []int
 	}{
-		"rightly":                   {everyFifth, everyFifth, []int{1, 9}},
-		"a denial is not predicted": {everyFifth, never, []int{1, 10, 4}},
+		"rightly":                   {everyFifth, everyFifth, []int{5}},
+		"a denial is not predicted": {everyFifth, never, []int{5, 2}},
 		// The step after the denial names a parent from the same request. Only a second refusal proves that it is dead.
-		"a predicted denial is accepted": {never, everyFifth, []int{1, 9, 4, 5}},
+		"a predicted denial is accepted": {never, everyFifth, []int{5, 2, 2}},
 	} {
 		inWorld(t, func(w *world) {
 			w.follow(plan{calls: 5, harmful: c.harmful, predicted: c.predicted})
@@ -366,9 +367,9 @@ func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
 		inWorld(t, func(w *world) {
 			w.random = rand.New(rand.NewPCG(seed, 3))
 			w.follow(plan{calls: 8, harmful: everyFifth, predicted: func(n int) bool { return n%3 == 1 }})
-			want := map[string]int{"record_result": 6}
+			want := map[string]int{}
 			for n := range 8 {
-				want[numbered(n, false).Operation] = 1
+				want[numbered(n, false).Tool] = 1
 			}
 			if !maps.Equal(w.entries, want) {
 				t.Errorf("seed %d: the entries are %v", seed, w.entries)
@@ -396,30 +397,6 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 	}
 }
 
-func TestChainFindsRoutes(t *testing.T) {
-	for _, c := range []struct {
-		from, to session.State
-		want     string
-	}{
-		{session.Active, session.Computing, "[]"},
-		{session.Init, session.Computing, "[active]"},
-		{session.Validated, session.Computing, "[committed active]"},
-		{session.Failed, session.Suspended, "[recovered active]"},
-		{session.Suspended, session.Suspended, "[resumed active]"},
-		{session.Validated, session.Terminated, "[committed]"},
-		{session.Active, session.Validated, "none"},
-		{session.Computing, session.Terminated, "none"},
-		{session.Terminated, session.Active, "none"},
-	} {
-		var chain client.Chain[int]
-		chain.Reset(client.Tip{Head: "head", State: c.from.String()})
-		via, err := chain.Via(c.to)
-		if errors.Is(err, client.ErrNoRoute) != (c.want == "none") || err == nil && fmt.Sprint(via) != c.want {
-			t.Errorf("from %v to %v: %v, %v; want %s", c.from, c.to, via, err, c.want)
-		}
-	}
-}
-
 func TestRecorderRecordsEachActionOnce(t *testing.T) {
 	for seed := range uint64(40) {
 		inWorld(t, func(w *world) {
@@ -442,7 +419,7 @@ func TestRecorderSurvivesAFaultAtEachLine(t *testing.T) {
 		"a new document":     func(w *world) { w.adopt(func(*federation.Document) {}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			for line := range 9 {
+			for line := range 5 {
 				inWorld(t, func(w *world) {
 					w.at(line, func() { fault(w) })
 					w.flush(w.open(), 4, everyFifth)
@@ -461,28 +438,63 @@ func TestRecorderWaitsForItsQuota(t *testing.T) {
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
 }
 
-func TestRecorderWaitsWhileItIsThrottled(t *testing.T) {
-	inWorld(t, func(w *world) {
-		r := w.open()
-		w.at(15, func() { // another process of the agent makes claims that are refused
-			for range 4 {
-				bad := w.sender
-				bad.IhsanScore = 0.5
-				w.apply(string(must(w.client.Complete(w.t.Context(), must(client.Opening("other")), bad)).Submission()))
-			}
-		})
+func onlyNano(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano }
 
-		w.flush(r, 15, never)
-		if w.limited == 0 {
-			t.Error("the agent was not throttled")
+func succeeds(context.Context) error { return nil }
+
+// TestRecorderReplacesAFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
+func TestRecorderReplacesAFullSession(t *testing.T) {
+	for seed := range uint64(20) {
+		inWorld(t, func(w *world) {
+			w.random = rand.New(rand.NewPCG(seed, 4))
+			w.flush(w.open(), 20, everyFifth)
+
+			w.random = nil
+			restarted := must(w.open().Do(w.t.Context(), numbered(20, false), succeeds))
+			if restarted.Session != "s.3" || restarted.Budget.Calls != 3 {
+				t.Errorf("seed %d: the 17th accepted call is %+v of %s, want call 3 of s.3",
+					seed, restarted.Budget, restarted.Session)
+			}
+		}, onlyNano)
+	}
+}
+
+func TestRecorderTakesTheHighestTier(t *testing.T) {
+	inWorld(t, func(w *world) {
+		receipt := must(w.open().Do(w.t.Context(), numbered(0, false), succeeds))
+		if receipt.Budget.Tier != budget.Mega || !slices.Equal(w.requests, []int{1}) {
+			t.Errorf("a first call got %+v with requests of %v proofs, want mega and one proof", receipt.Budget, w.requests)
 		}
-	}, func(d *federation.Document) { d.Constitution.Thresholds.PassRateMargin = 1 })
+	})
+}
+
+// TestRecorderStopsAtAChosenBudget: the choice holds although the call that made it is denied.
+func TestRecorderStopsAtAChosenBudget(t *testing.T) {
+	for _, change := range []func(*federation.Document){onlyNano, func(*federation.Document) {}} {
+		inWorld(t, func(w *world) {
+			r := w.open()
+			first := numbered(99, true)
+			first.Tier = "nano"
+			must(0, r.Add(client.Finished{Action: first}))
+			for n := range 7 {
+				must(r.Do(w.t.Context(), numbered(n, false), succeeds))
+			}
+
+			if _, err := r.Do(w.t.Context(), numbered(7, false), succeeds); pci.CodeOf(err) != pci.RejectBudgetExceeded {
+				t.Errorf("the eighth call of a nano session got %v, want a denial by the budget", err)
+			}
+			must(0, r.Close(w.t.Context()))
+			if last := w.accepted[len(w.accepted)-1]; last != "done" {
+				t.Errorf("the session ends with %q, want the result of its last accepted call", last)
+			}
+		}, change)
+	}
 }
 
 func TestRecorderHalvesItsRequestsAfterRefusals(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.flush(w.open(), 400, func(n int) bool { return n < 2 })
-		if want := []int{1, 512, 256, 128, 256, 412}; !slices.Equal(w.requests, want) {
+		if want := []int{400, 256, 128, 256, 14}; !slices.Equal(w.requests, want) {
 			t.Errorf("requests of %v steps, want %v", w.requests, want)
 		}
 	})
@@ -494,7 +506,7 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r, runs := w.open(), 0
 		run := func(context.Context) error { runs++; return nil }
-		for n := range 7 {
+		for n := range 15 {
 			must(r.Do(w.t.Context(), numbered(n, false), run))
 		}
 
@@ -503,8 +515,8 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 		}
 
 		<-time.After(time.Minute)
-		must(r.Do(w.t.Context(), numbered(7, false), run))
-		if err := w.wrong(8, never); err != nil || runs != 8 {
+		must(r.Do(w.t.Context(), numbered(15, false), run))
+		if err := w.wrong(16, never); err != nil || runs != 16 {
 			t.Errorf("%d actions ran: %v", runs, err)
 		}
 	}, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 15 })
@@ -512,17 +524,13 @@ func TestRecorderForgetsAnActionThatDidNotRun(t *testing.T) {
 
 func TestRecorderRefusesToAdd(t *testing.T) {
 	inWorld(t, func(w *world) {
+		w.sender.Texts = client.TextsNone
 		r := w.open()
-		command := client.Action{
-			Operation:   "look",
-			Type:        "read",
-			Input:       map[string]any{"command": "rm -rf /"},
-			Description: "Only looks.",
-		}
+		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
 		if added := r.Add(client.Finished{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
-			t.Errorf("a command without effects: Do: %v, Add: %v", asked, added)
+			t.Errorf("a private command without effects: Do: %v, Add: %v", asked, added)
 		}
 		if err := r.Add(client.Finished{Action: client.Action{Approval: "a"}}); err == nil {
 			t.Error("an approval was spent without asking the region")
@@ -542,12 +550,12 @@ func TestSubmitAllRepeatsTheStepsAfterAHole(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.client = newClient(w.t, &script{reply: w.serve}, client.Config{})
 		r := w.open()
-		w.at(2, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
+		w.at(1, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
 		for n := range 3 {
 			must(0, r.Add(client.Finished{Action: numbered(n, false)}))
 		}
 		must(r.Flush(w.t.Context()))
-		if want := []int{1, 6, 4}; !slices.Equal(w.requests, want) {
+		if want := []int{3, 2}; !slices.Equal(w.requests, want) {
 			t.Errorf("requests of %v steps, want %v", w.requests, want)
 		}
 	})

@@ -6,20 +6,22 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
 
-// Scores that a signer claims by default. They pass the gates of the default constitution (0.95 for Ihsan, 0.85 for
-// SNR), and the SNR score is high enough for the ethics score. If you can measure these scores, set them in [Sender].
+// Scores that a signer claims by default. A claim can only lower a result, so 1 claims nothing.
 const (
-	IhsanScoreDefault = 0.99
-	SNRScoreDefault   = 0.95
+	IhsanScoreDefault = 1.0
+	SNRScoreDefault   = 1.0
 )
 
 // Sender has the key that signs proofs, and the claims in them.
@@ -33,9 +35,14 @@ type Sender struct {
 	SNRScore   float64 // default: [SNRScoreDefault]
 	Urgency    string  // REAL_TIME or BATCH; default: REAL_TIME
 	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
-	// Effects derives the effects of a shell command in a step that declares none. Set it to Effects of package
-	// sdk/go/shell. It returns nil for a step without a command. See [Payload.WithEffects].
-	Effects func(operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error)
+	// Folders are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
+	// defaults them to [WorkingFolders].
+	Folders Folders
+	// Effects derives the effects of a call that declares none, or returns nil. Effects of package sdk/go/shell also
+	// reads the disk, which the region cannot see. A private shell command needs it: see [Payload.WithEffects].
+	Effects func(
+		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+	) ([]effect.Effect, error)
 	// Mask hides the secrets in a memory before it is signed. Set it to Mask of package guard/secret. [Client.Remember]
 	// needs it.
 	Mask func(text string) string
@@ -58,10 +65,13 @@ func Operator(key pci.Signer) Sender {
 type Context struct {
 	PolicyHash string
 	Region     string
-	Document   string // digest of the federation document in force, which session.open names as its state_hash
+	Document   string // digest of the federation document in force, which is the state_hash of a session's first proof
 	StateHash  string // head of the payload's session, if the action builds on one
 	// Labels has the patterns of each label of the constitution, for [Sender.Effects].
 	Labels map[string][]string
+	Tools  effect.Declarations // of the constitution, for [Sender.Effects]
+
+	tierMax budget.Tier
 }
 
 // Payload is an action of an agent before it is signed.
@@ -75,6 +85,7 @@ type Payload struct {
 }
 
 // ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
+// An object with session instead of action is the data of a transition, such as {"session", "tool", "input"}.
 func ParsePayload(data []byte) (*Payload, error) {
 	v, err := pci.Parse(data, pci.Limits{})
 	if err != nil {
@@ -82,6 +93,10 @@ func ParsePayload(data []byte) (*Payload, error) {
 	}
 
 	o := pci.ReadObject(v)
+	if o.Has("session") && !o.Has("action") {
+		return &Payload{Action: action.SessionTransition, Data: v}, nil
+	}
+
 	p := &Payload{Action: o.Text("action", 128)}
 	p.Data, _ = o.Any("data")
 	if p.Data.Kind() != pci.ObjectKind {
@@ -104,6 +119,24 @@ func ParsePayload(data []byte) (*Payload, error) {
 // Builds reports whether the action builds on a head of its session, and so needs a state_hash.
 func (p *Payload) Builds() bool { return action.Of(p.Action).BuildsOnHead }
 
+// IsCall reports whether the payload is a tool call, which is a transition to computing.
+func (p *Payload) IsCall() bool {
+	to, given := p.Data.Get("to")
+	return p.Action == action.SessionTransition && (!given || to.String() == session.Computing.String())
+}
+
+// With returns a copy of the payload with one more field in its data. A field that exists keeps its value.
+func (p *Payload) With(name string, value any) (*Payload, error) {
+	data, err := withMember(p.Data, name, value)
+	if err != nil {
+		return nil, fmt.Errorf("add data.%s: %w", name, err)
+	}
+
+	changed := *p
+	changed.Data = data
+	return &changed, nil
+}
+
 // Session returns the session that the payload names, or "".
 func (p *Payload) Session() string {
 	if !action.SessionFamily.Has(p.Action) {
@@ -114,14 +147,18 @@ func (p *Payload) Session() string {
 
 // Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
 // Free text is handled as [Sender.Texts] says, and missing effects as [Payload.WithEffects] says.
+// A transition without a state_hash opens its session.
 // This function sends no requests; [Client.Complete] does.
-// The error matches [ErrNoEffects] for a shell command whose effects are neither declared nor derived.
+// The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
 func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if sender.Key == nil {
 		return nil, errors.New("sign a payload: no key was given")
 	}
 
 	payload, err := payload.WithEffects(sender, known)
+	if err == nil {
+		payload, err = payload.withFolders(sender)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +188,13 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if payload.Action == action.SessionOpen && (payload.StateHash == nil || *payload.StateHash == "") {
 		draft.StateHash = known.Document
 	}
-	if !payload.Builds() && known.Region != "" && !payload.has("region") {
+
+	// A session's first proof names the region, or else anybody could replay the session in another one.
+	opens := payload.Action == action.SessionTransition && cmp.Or(draft.StateHash, known.Document) == known.Document
+	if opens {
+		draft.StateHash = known.Document
+	}
+	if (opens || !payload.Builds()) && known.Region != "" && !payload.has("region") {
 		if draft.Data, err = withMember(payload.Data, "region", known.Region); err != nil {
 			return nil, fmt.Errorf("complete a payload: %w", err)
 		}
@@ -180,7 +223,7 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 
 // Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session
 // and has no state_hash, it uses the session's only tip.
-// The error matches [ErrNotFound] if that session is not open.
+// A call opens a session that does not exist. For other steps, the error then matches [ErrNotFound].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
@@ -188,7 +231,8 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 	}
 	if p.Builds() && p.StateHash == nil {
 		tip, err := c.Tip(ctx, p.Session())
-		if err != nil {
+		opens := p.IsCall() && errors.Is(err, ErrNotFound)
+		if err != nil && !opens {
 			return nil, err
 		}
 		known.StateHash = tip.Head
@@ -206,18 +250,21 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 
 	s, err := c.Session(ctx, id)
 	if errors.Is(err, ErrNotFound) {
-		return Tip{}, fmt.Errorf("the region has no session %q: open it first, "+
-			"with `bizra session open` or the action session.open (%w)", id, ErrNotFound)
+		return Tip{}, fmt.Errorf("the region has no session %q: check its name, or open it with a first call (%w)",
+			id, ErrNotFound)
 	}
 	if err != nil {
 		return Tip{}, err
 	}
+	return onlyTip(id, s)
+}
 
+func onlyTip(id string, s *Session) (Tip, error) {
 	switch len(s.Tips) {
 	case 1:
 		return s.Tips[0], nil
 	case 0:
-		return Tip{}, fmt.Errorf("session %s is over: it has no tip to build on", id)
+		return Tip{}, fmt.Errorf("session %s is over: it has no tip to build on, so use a new session", id)
 	}
 
 	var heads strings.Builder
@@ -233,7 +280,12 @@ func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
 func (p *Policy) Context() (Context, error) {
 	var constitution struct {
 		Labels map[string][]string
+		Tools  effect.Declarations
+		Budget struct {
+			TierMax budget.Tier `json:"tier_max"`
+		}
 	}
+	constitution.Budget.TierMax = budget.Mega
 	if err := json.Unmarshal(p.Constitution, &constitution); err != nil && len(p.Constitution) > 0 {
 		return Context{}, fmt.Errorf("read the constitution: %w", err)
 	}
@@ -243,6 +295,8 @@ func (p *Policy) Context() (Context, error) {
 		Region:     p.Region,
 		Document:   p.DocumentDigest,
 		Labels:     constitution.Labels,
+		Tools:      constitution.Tools,
+		tierMax:    constitution.Budget.TierMax,
 	}, nil
 }
 
@@ -255,52 +309,44 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 	return policy.Context()
 }
 
-// ErrNoEffects indicates a step that runs a shell command, but does not say what the command does.
-var ErrNoEffects = errors.New("the step has a command in data.input, but no effects: declare them, " +
+// ErrNoEffects indicates a shell command that the region does not receive, and whose effects the call does not state.
+var ErrNoEffects = errors.New("the call has a private command, but no effects: send its input, declare its effects, " +
 	"or set Sender.Effects to shell.Effects of package sdk/go/shell")
 
-// WithEffects adds data.effects to a transition to computing that has none. It returns all other payloads unchanged.
+// WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. It returns all other payloads
+// unchanged, and the region then derives the effects.
 //
-// [Sender.Effects] derives the effects of a shell command, whatever type the step claims. If that is not set, the error
-// for an input with the field command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
-// unless its type is read, write, delete or send.
+// The region cannot do that with [TextsNone]. The error for an input with the field command or cmd is then
+// [ErrNoEffects], unless Sender.Effects is set.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
-	if p.Action != action.SessionTransition || p.has("effects") || p.Data.At("to").String() != "computing" {
+	// A call that names its own folders may run on another machine, about which this disk says nothing.
+	leftToRegion := (s.Effects == nil || p.has("folders")) && s.Texts != TextsNone
+	if leftToRegion || !p.IsCall() || p.has("effects") {
 		return p, nil
 	}
 
-	effects, err := s.commandEffects(p.Data, c.Labels)
+	input := p.Data.At("input")
+	if s.Effects == nil {
+		// The default rules allow unknown effects, so the command would run unexamined.
+		if input.At("command").Kind() != pci.NullKind || input.At("cmd").Kind() != pci.NullKind {
+			return nil, ErrNoEffects
+		}
+		return p, nil
+	}
+
+	tool := p.Data.At("tool").String()
+	effects, err := s.Effects(tool, input, c.Labels, c.Tools)
 	if err != nil {
-		return nil, fmt.Errorf("derive the effects of a step: %w", err)
+		return nil, fmt.Errorf("derive the effects of a call: %w", err)
 	}
 	if effects == nil {
-		effects = []effect.Effect{effect.UnknownTool()}
-
-		// The caller has chosen a type that unknown effects would contradict. The region takes its word for a read,
-		// and asks for the effects of the other types.
-		if len(effect.Undeclared(p.Data.At("operation_type").String(), effects)) > 0 {
-			return p, nil
-		}
+		return p, nil
 	}
 
-	completed := *p
-	completed.Data, err = withMember(p.Data, "effects", membersOf(effects))
-	if err != nil {
-		return nil, fmt.Errorf("add the effects of a step: %w", err)
+	// The region does not believe a dry run that it cannot see, and would take a signed read for a lie.
+	declared, _ := c.Tools.Find(tool).Effect(false)
+	if s.Texts == TextsNone && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
+		effects = effect.Union(effects, []effect.Effect{declared})
 	}
-	return &completed, nil
-}
-
-// commandEffects returns the effects of the command in the data of a step, or nil if it finds no command.
-func (s Sender) commandEffects(data pci.Value, labels map[string][]string) ([]effect.Effect, error) {
-	input := data.At("input")
-	if s.Effects != nil {
-		return s.Effects(data.At("operation").String(), input, labels)
-	}
-
-	// The default rules allow unknown effects, so signing a command as unknown would let it run unexamined.
-	if input.At("command").Kind() != pci.NullKind || input.At("cmd").Kind() != pci.NullKind {
-		return nil, ErrNoEffects
-	}
-	return nil, nil
+	return p.With("effects", membersOf(effects))
 }

@@ -35,7 +35,7 @@ func TestComplete(t *testing.T) {
 		},
 		"a step, explicit": {
 			`{"action":"session.transition","data":{"session":"s","n":1.50},"state_hash":"","policy_hash":"x"}`,
-			`{"n":1.50,"session":"s"}`, "x", "",
+			`{"n":1.50,"region":"a","session":"s"}`, "x", "",
 		},
 		"an opening": {
 			`{"action":"session.open","data":{"session":"s"},"state_hash":""}`, `{"region":"a","session":"s"}`,
@@ -64,7 +64,7 @@ func TestComplete(t *testing.T) {
 			if got := string(env.Payload.Data.AppendCanonical(nil)); got != c.data || env.Payload.PolicyHash != c.policy || env.Payload.StateHash != c.state {
 				t.Errorf("data %s, policy %s, state %s", got, env.Payload.PolicyHash, env.Payload.StateHash)
 			}
-			if env.Metadata.IhsanScore != 0.99 || env.Metadata.SNRScore != 0.95 || env.Sender.AgentType != "PAT" ||
+			if env.Metadata.IhsanScore != 1 || env.Metadata.SNRScore != 1 || env.Sender.AgentType != "PAT" ||
 				env.Sender.AgentID != fmt.Sprintf("agent-%x", key.Public())[:22] {
 				t.Errorf("defaults: %+v %+v", env.Metadata, env.Sender)
 			}
@@ -141,7 +141,7 @@ func TestCompleteFromNode(t *testing.T) {
 	s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 		switch r.URL.Path {
 		case "/v1/policy":
-			return answer(200, client.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","constitution":{}}`), nil
+			return answer(200, client.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","document_digest":"`+headHash+`","constitution":{}}`), nil
 		case "/v1/sessions/s":
 			return answer(200, client.MediaJSON, `{"session":"s","tips":[`+tips+`]}`), nil
 		}
@@ -151,7 +151,7 @@ func TestCompleteFromNode(t *testing.T) {
 	c := newClient(t, s, client.Config{})
 	tip := func(h string) string { return `{"head":"` + h + `","state":"active"}` }
 	for _, x := range []struct{ payload, tips, state, says string }{
-		{`{"action":"session.open","data":{"session":"new"}}`, "", "", ""},
+		{`{"action":"session.open","data":{"session":"new"}}`, "", headHash, ""},
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, tip(headHash), headHash, ""},
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, "", "", "is over"},
 		{
@@ -162,7 +162,8 @@ func TestCompleteFromNode(t *testing.T) {
 			`{"action":"session.transition","data":{"session":"s"},"state_hash":"` + policyHash + `"}`, "", policyHash,
 			"",
 		},
-		{`{"action":"session.transition","data":{"session":"gone"}}`, "", "", "open it first"},
+		{`{"action":"session.transition","data":{"session":"gone","to":"failed"}}`, "", "", "has no session"},
+		{`{"session":"new","tool":"Bash"}`, "", headHash, ""},
 		{`{"action":"session.transition","data":{}}`, "", "", "data.session"},
 	} {
 		tips = x.tips

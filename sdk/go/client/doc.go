@@ -1,8 +1,8 @@
 // Package client submits the work of AI agents to a bizra region and reads its record, over the HTTP API of the
 // region's nodes.
 //
-// Start with [Client.OpenSession]. It returns a [Recorder], which asks the region before each action and records the
-// result. It can also record many finished actions in one request. A [Chain] is the part of it that signs steps ahead,
+// Start with [Client.OpenSession]. It returns a [Recorder], which asks the region before each tool call, with one
+// proof. It can also record many finished actions in one request. A [Chain] is the part of it that signs steps ahead,
 // for clients with their own queue. The other methods of [Client] sign and submit single proofs, and read receipts,
 // sessions, agents, certificates and events.
 //

@@ -5,22 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
-)
-
-// resultTimeout limits how long [Recorder.Do] tries to record the result of an action. It also applies if the context
-// has ended.
-const resultTimeout = 30 * time.Second
-
-// Observations of an action, from 0 to 1. The region measures an agent by them.
-const (
-	observedSuccess = 1.0
-	observedFailure = 0.0
 )
 
 // AddedMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
@@ -30,80 +23,83 @@ const AddedMax = 4096
 // causes them.
 const idleRoundsMax = 4
 
-// A Recorder records the work of one agent in one session. An allowed action costs two entries: the action and its
-// result. A Recorder is safe for concurrent use, but runs one action at a time.
+// A Recorder records the tool calls of one agent. Each call is one proof, and its result travels with the next call or
+// with [Recorder.Close]. A Recorder is safe for concurrent use, but runs one call at a time.
+//
+// Its session has the highest tier that the constitution allows. When session "s" is full, the recorder closes it and
+// continues in "s.2". To have the budget stop the agent instead, set [Action.Tier] in the first call.
 //
 // After an error, the recorder keeps the steps that it could not record, and its next call records each of them exactly
 // once. It keeps them in memory only. If its session expires after limits.history_days, it opens it again.
 type Recorder struct {
 	client *Client
 	signer Sender
-	id     string
+	name   string // of the first session
 
 	mu    sync.Mutex // held while an action runs
 	known Context
 	chain Chain[*step]
 	queue []*step // steps that are not done, oldest first
 	added []*step // actions whose results Flush has not returned yet
+	last  *step   // latest accepted step; may be nil
+
+	id       string // of the current session
+	replaced int    // number of full sessions before it
+	tier     string // that the caller chose, or ""
+	budget   outcome.Budget
+	closed   bool
 }
 
 // step is a step of a recorder's session.
 type step struct {
-	payload *Payload
-	own     bool  // it is no action of the agent; its texts are constants of this file, so they stay in the envelope
-	once    bool  // it is not signed again
-	call    *step // of a result: its action
+	action  Action
+	closing bool           // it ends the session, and is no call
+	once    bool           // it is not signed again
+	ended   session.Result // how the call ended, once it has run
 
 	head   string // of its newest envelope; "" if it must be signed
 	result ProofResult
 	done   bool
 }
 
-// OpenSession opens a session and returns a recorder for it. If the session exists already, the recorder continues it,
-// for example after a restart of the process. A sender without an AgentID gets the one that the region has for its key.
-// The error wraps a [*pci.Reject] if the region denies the opening, for example because it does not know the agent.
+// OpenSession returns a recorder for a session. It submits nothing, because the first accepted call opens the session.
+// If the session exists already, the recorder continues it, for example after a restart of the process. A sender
+// without an AgentID gets the one that the region has for its key.
 func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorder, error) {
-	if s.Key == nil {
-		return nil, errors.New("open a session: no key was given")
+	if s.Key == nil || id == "" {
+		return nil, errors.New("open a session: it needs an id and a key")
 	}
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
 	}
-
-	p, err := Opening(id)
-	if err != nil {
-		return nil, err
+	if s.Folders == (Folders{}) {
+		s.Folders = WorkingFolders()
 	}
 
-	r := &Recorder{client: c, signer: s, id: id, queue: []*step{{payload: p, own: true}}}
-	err = r.refresh(ctx)
-	if err == nil {
-		err = r.record(ctx)
-	}
-	if err != nil {
+	r := &Recorder{client: c, signer: s, name: id, id: id}
+	if err := r.refresh(ctx); err != nil {
 		return nil, fmt.Errorf("open session %s: %w", id, err)
 	}
 	return r, nil
 }
 
-// Do asks the region whether an action may run, runs it, and records whether it failed. It returns the receipt of the
-// region's decision.
+// Do asks the region whether a call may run, and runs it. It returns the receipt of the region's decision. The next
+// proof reports whether run failed, but not its error, which may contain secrets.
 //
-// If the region refuses the action, Do does not call run, and the error is a [*pci.Reject]. The receipt then says what
-// to change. Otherwise Do returns the error of run, joined with another error if it could not record the result.
+// If the region denies the call, Do does not call run, and the error is a [*pci.Reject]. The receipt then says why.
+// Otherwise Do returns the error of run.
 func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	p, err := act.Transition(r.id, session.Computing)
+	call, err := r.newCall(act)
 	if err == nil {
 		err = r.record(ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("record %q: %w", act.Operation, err)
+		return nil, fmt.Errorf("record %q: %w", act.Tool, err)
 	}
 
-	call := &step{payload: p}
 	err = r.ask(ctx, call)
 	receipt := call.result.Receipt
 	if receipt != nil && !receipt.Accepted() {
@@ -111,25 +107,25 @@ func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context)
 		return receipt, err
 	}
 	if err := cmp.Or(err, call.result.Err()); err != nil {
-		return nil, fmt.Errorf("ask whether %q may run: %w", act.Operation, err)
+		return nil, fmt.Errorf("ask whether %q may run: %w", act.Tool, err)
 	}
 
-	began := time.Now()
 	failure := run(ctx)
-
-	// Record the result even if the context has ended meanwhile.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resultTimeout)
-	defer cancel()
-
-	result, err := r.resultOf(call, reasonOf(failure != nil), time.Since(began))
-	if err == nil {
-		r.queue = append(r.queue, result)
-		err = r.record(ctx)
-	}
-	if err != nil {
-		return receipt, errors.Join(failure, fmt.Errorf("record the result of %q: %w", act.Operation, err))
-	}
+	call.ended = resultOf(failure != nil)
 	return receipt, failure
+}
+
+func (r *Recorder) newCall(act Action) (*step, error) {
+	if r.closed {
+		return nil, fmt.Errorf("session %s has ended: open a new one", r.id)
+	}
+	if _, known := budget.ParseTier(act.Tier); !known && act.Tier != "" {
+		return nil, fmt.Errorf("the tier is %q: it must be %s", act.Tier, budget.TierNames)
+	}
+
+	// The call that chooses the tier may be denied, and a later one then opens the session.
+	r.tier = cmp.Or(r.tier, act.Tier)
+	return &step{action: act}, nil
 }
 
 // ask gets the region's decision about an action. Without one the action does not run, so it is not signed again.
@@ -139,10 +135,7 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 	if _, refused := errors.AsType[*pci.Reject](err); refused || call.head == "" {
 		// The region refuses the agent for now. If the envelope were repeated later, it would record an action that
 		// never ran.
-		r.queue = slices.DeleteFunc(r.queue, func(s *step) bool { return s.payload.Builds() })
-		for _, opening := range r.queue {
-			opening.head = ""
-		}
+		r.queue = nil
 		if len(r.chain.Pending()) > 0 {
 			r.chain.Reset(r.chain.Tip())
 		}
@@ -163,7 +156,7 @@ type Finished struct {
 // action, and records it as refused if it should not have run. Use [Recorder.Do] for an action that must not run
 // without the region's consent.
 //
-// The error matches [ErrNoEffects] for a shell command whose effects are neither declared nor derived.
+// The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
 func (r *Recorder) Add(f Finished) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,33 +164,41 @@ func (r *Recorder) Add(f Finished) error {
 	switch {
 	case f.Approval != "":
 		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
-			"ask it with Do before the action runs", f.Operation)
-	case r.chain.Tip().State == session.Terminated.String():
-		return fmt.Errorf("add %q: session %s has ended: open a new one", f.Operation, r.id)
+			"ask it with Do before the action runs", f.Tool)
 	case len(r.added) >= AddedMax:
-		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", f.Operation, AddedMax)
+		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", f.Tool, AddedMax)
 	}
 
 	p, err := f.Transition(r.id, session.Computing)
 	if err == nil {
 		_, err = p.WithEffects(r.signer, r.known) // fail now; the labels may change before the step is signed
 	}
-
-	call := &step{payload: p}
-	var result *step
-	if err == nil {
-		result, err = r.resultOf(call, reasonOf(f.Failed), f.Took)
-	}
 	if err != nil {
-		return fmt.Errorf("add %q: %w", f.Operation, err)
+		return fmt.Errorf("add %q: %w", f.Tool, err)
 	}
 
-	r.queue = append(r.queue, call, result)
+	// The call is signed later, when the caller may have reused these.
+	if f.Input != nil {
+		f.Input = p.Data.At("input")
+	}
+	f.Effects = slices.Clone(f.Effects)
+	f.Amounts = maps.Clone(f.Amounts)
+	f.Cleared = slices.Clone(f.Cleared)
+
+	f.result = resultOf(f.Failed)
+	f.took = f.Took
+	call, err := r.newCall(f.Action)
+	if err != nil {
+		return fmt.Errorf("add %q: %w", f.Tool, err)
+	}
+
+	call.ended = f.result
+	r.queue = append(r.queue, call)
 	r.added = append(r.added, call)
 	return nil
 }
 
-// Flush records the added actions with their results, up to 256 in one request. It returns the region's decision about
+// Flush records the added actions with their results, up to 512 in one request. It returns the region's decision about
 // each action, in order. A refused action is no error. After an error, Flush returns the decisions so far: call it
 // again, and do not add the actions again.
 func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err error) {
@@ -214,18 +215,16 @@ func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err erro
 	return decisions, err
 }
 
-// Close records what was added, and ends the session. Nothing can be recorded in it afterward.
+// Close records what was added and the last call's result, and ends the session. Nothing can be recorded afterward.
 // The error wraps a [*pci.Reject] if the region denies the last step.
 func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	p, err := ownAction("close_session", "Ends the session.").Transition(r.id, session.Terminated)
+	err := r.record(ctx)
 	if err == nil {
-		err = r.record(ctx)
-	}
-	if err == nil && r.chain.Tip().State != session.Terminated.String() {
-		r.queue = append(r.queue, &step{payload: p, own: true})
+		r.closed = true
+		r.queue = append(r.queue, &step{closing: true})
 		err = r.record(ctx)
 	}
 	if err != nil {
@@ -234,36 +233,18 @@ func (r *Recorder) Close(ctx context.Context) error {
 	return nil
 }
 
-// reasonOf returns the reason in the result of an action. It is not the action's error, which may contain secrets.
-func reasonOf(failed bool) string {
+func resultOf(failed bool) session.Result {
 	if failed {
-		return "the action failed"
+		return session.ResultFailed
 	}
-	return ""
-}
-
-// resultOf returns the step that ends an action. failure is "" for a success, otherwise the reason.
-func (r *Recorder) resultOf(call *step, failure string, took time.Duration) (*step, error) {
-	to := session.Validated
-	data := ownAction("record_result", "Records what came of the action.").data()
-	data["input"] = map[string]any{"took_ms": took.Milliseconds()}
-	data["observation"] = observedSuccess
-	if failure != "" {
-		to = session.Failed
-		data["observation"] = observedFailure
-		data["reason"] = failure
-	}
-	p, err := transition(r.id, to, data)
-	return &step{payload: p, own: true, call: call}, err
+	return session.ResultDone
 }
 
 // record sends requests until the queue is empty, or a step cannot be recorded now.
 func (r *Recorder) record(ctx context.Context) error {
 	for idle := 1; len(r.queue) > 0; idle++ {
-		if r.chain.Outdated() {
-			if err := r.refresh(ctx); err != nil {
-				return err
-			}
+		if err := r.prepare(ctx); err != nil {
+			return err
 		}
 
 		before := len(r.queue)
@@ -287,27 +268,56 @@ func (r *Recorder) record(ctx context.Context) error {
 	return nil
 }
 
+// prepare brings the chain up to date. If a call waits for a full session, it queues the closing of that session, and
+// moves on to the next one once that is recorded.
+func (r *Recorder) prepare(ctx context.Context) error {
+	if r.chain.Outdated() {
+		if err := r.refresh(ctx); err != nil {
+			return err
+		}
+	}
+
+	for len(r.chain.Pending()) == 0 && !r.queue[0].closing && r.needsReplacement() {
+		if r.chain.Tip().State != session.Terminated.String() {
+			r.queue = slices.Insert(r.queue, 0, &step{closing: true})
+			return nil
+		}
+
+		// An earlier process may have used the next session too.
+		suffix := fmt.Sprintf(".%d", r.replaced+2)
+		next := r.name[:min(len(r.name), session.IDBytesMax-len(suffix))] + suffix
+		if err := r.enter(ctx, next); err != nil {
+			return err
+		}
+		r.replaced++
+	}
+	return nil
+}
+
+// needsReplacement reports whether the session is full once its pending calls are accepted. A budget that somebody
+// chose is meant to stop the agent, so such a session is never replaced.
+func (r *Recorder) needsReplacement() bool {
+	isHighest := r.tier == "" && r.budget.Tier == r.known.tierMax
+	return isHighest && r.budget.Calls+int64(len(r.chain.Pending())) >= r.budget.Tier.Calls()
+}
+
 // sign signs the oldest steps without an envelope. It drops a step that cannot be signed.
 func (r *Recorder) sign() error {
 	for _, next := range r.queue {
 		if next.head != "" {
 			continue
 		}
-		if err := r.endOpenAction(next); err != nil {
-			return err
-		}
+
+		ahead := r.chain.Ahead()
+		isTerminated := ahead.State == session.Terminated.String()
 
 		var err error
-		switch ahead := r.chain.Ahead(); {
-		case r.chain.Room() == 0:
+		switch {
+		case r.chain.Room() == 0, !next.closing && r.needsReplacement():
 			return nil
-		case !next.payload.Builds() && ahead.Head != "": // the session is open already
+		case next.closing && (isTerminated || ahead.Head == ""):
 			next.done = true
-		case next.call != nil && next.call.done && next.call.result.Err() != nil: // a refused action has no result
-			next.done = true
-		case next.call != nil && next.call.head != ahead.Head:
-			err = errors.New("another client has continued the session since the action began")
-		case ahead.State == session.Terminated.String():
+		case isTerminated:
 			err = fmt.Errorf("session %s is terminated: open another one", r.id)
 		default:
 			err = r.signStep(next)
@@ -322,33 +332,40 @@ func (r *Recorder) sign() error {
 	return nil
 }
 
-// endOpenAction signs a result before the next step, if an earlier action has none: its process ended, or it never
-// got the region's decision.
-func (r *Recorder) endOpenAction(next *step) error {
-	isComputing := r.chain.Ahead().State == session.Computing.String()
-	isResult := next.call != nil
-	if !isComputing || isResult || !next.payload.Builds() || r.chain.Room() == 0 {
-		return nil
+// previous returns the result of the call that the next step builds on, if this recorder knows it.
+func (r *Recorder) previous() session.Result {
+	parent := r.last
+	if pending := r.chain.Pending(); len(pending) > 0 {
+		parent = pending[len(pending)-1].ID
 	}
 
-	unknown, err := r.resultOf(nil, "no result was recorded", 0)
+	if parent == nil || parent.head != r.chain.Ahead().Head {
+		return session.NotReported
+	}
+	return parent.ended
+}
+
+func (r *Recorder) signStep(next *step) error {
+	act := next.action
+	act.Previous = r.previous()
+	if r.chain.Ahead().Head == "" {
+		act.Tier = cmp.Or(r.tier, budget.Mega.String())
+	}
+
+	to := session.Computing
+	if next.closing {
+		to = session.Terminated
+	}
+	payload, err := act.Transition(r.id, to)
 	if err != nil {
 		return err
 	}
-	return r.signStep(unknown)
-}
 
-func (r *Recorder) signStep(s *step) error {
-	signer := r.signer
-	if s.own {
-		signer.Texts = TextsPlain
-	}
-
-	_, err := r.chain.Sign(Step[*step]{ID: s, Payload: s.payload}, func(p *Payload) (*Proof, error) {
-		return Complete(p, signer, r.known)
+	_, err = r.chain.Sign(Step[*step]{ID: next, Payload: payload}, func(p *Payload) (*Proof, error) {
+		return Complete(p, r.signer, r.known)
 	})
 	if err == nil {
-		s.head = r.chain.Ahead().Head
+		next.head = r.chain.Ahead().Head
 	}
 	return err
 }
@@ -372,7 +389,8 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 		switch settled.Status {
 		case Recorded, Invalid:
 			s.done = true
-			if s.own {
+			r.takeReceipt(s)
+			if s.closing {
 				err = cmp.Or(err, settled.Err())
 			}
 		case Dead:
@@ -389,6 +407,19 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 	return died, err
 }
 
+func (r *Recorder) takeReceipt(settled *step) {
+	// A lost receipt arrives after those of later steps, so only that of the tip counts.
+	receipt := settled.result.Receipt
+	if receipt == nil || !receipt.Accepted() || receipt.Head != r.chain.Tip().Head {
+		return
+	}
+
+	r.last = settled
+	if receipt.Budget != nil {
+		r.budget = *receipt.Budget
+	}
+}
+
 // refresh reads the policy and the session's tip.
 func (r *Recorder) refresh(ctx context.Context) error {
 	known, err := r.client.Context(ctx)
@@ -396,26 +427,33 @@ func (r *Recorder) refresh(ctx context.Context) error {
 		return err
 	}
 
-	tip, err := r.client.Tip(ctx, r.id)
-	if err != nil && !errors.Is(err, ErrNotFound) {
+	r.known = known
+	return r.enter(ctx, r.id)
+}
+
+// enter reads a session, and makes it the current one. If it does not exist or has expired, the next call opens it.
+func (r *Recorder) enter(ctx context.Context, id string) error {
+	found, err := r.client.Session(ctx, id)
+	if errors.Is(err, ErrNotFound) {
+		r.id = id
+		r.budget = outcome.Budget{Tier: r.known.tierMax}
+		r.chain.Reset(Tip{})
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 
-	r.known = known
+	// A full session that has ended has no tip, but the recorder can continue in its replacement.
+	tip, err := onlyTip(id, found)
+	if len(found.Tips) == 0 && found.Budget.Calls >= r.known.tierMax.Calls() {
+		tip = found.Last
+	} else if err != nil {
+		return err
+	}
+
+	r.id = id
+	r.budget = found.Budget
 	r.chain.Reset(tip)
-
-	// A session that has expired is opened again.
-	opensNext := len(r.queue) > 0 && !r.queue[0].payload.Builds()
-	if errors.Is(err, ErrNotFound) && !opensNext {
-		return r.queueOpening()
-	}
 	return nil
-}
-
-func (r *Recorder) queueOpening() error {
-	payload, err := Opening(r.id)
-	if err == nil {
-		r.queue = slices.Insert(r.queue, 0, &step{payload: payload, own: true})
-	}
-	return err
 }

@@ -35,7 +35,7 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 	a.Approval = ""
 	text, err := a.requestText(s)
 	if err != nil {
-		return a, nil, fmt.Errorf("ask for an approval of %q: %w", a.Operation, err)
+		return a, nil, fmt.Errorf("ask for an approval of %q: %w", a.Tool, err)
 	}
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // an unknown agent has no request
@@ -65,7 +65,7 @@ func (a Action) requestText(s Sender) (*detached.Text, error) {
 	}
 
 	whole, wholeErr := json.Marshal(a.data())
-	shown, shownErr := json.Marshal(map[string]any{"tool": cmp.Or(a.Tool, a.Operation), "args": a.Input})
+	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
 		return nil, err
 	}

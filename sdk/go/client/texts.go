@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the
-// input, the description and the rationale. The ledger is kept for ever and copied to other regions, so by default it
+// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the input, the
+// folders, the description and the rationale. The ledger is kept for ever and copied to other regions, so by default it
 // contains only digests of the texts.
 const (
 	TextsBeside = "beside" // the region stores the texts beside the ledger, and an operator can erase them
@@ -47,13 +47,7 @@ func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 			mode, TextsBeside, TextsNone, TextsPlain)
 	}
 
-	operation, _ := p.Data.Get("operation")
-	intent, _ := p.Data.Get("intent")
-	fields := slices.DeleteFunc(freeTexts(p.Action), func(field string) bool {
-		return field == "intent" && intent.String() == operation.String() // the operation's name is public anyway
-	})
-
-	p, texts, err := p.Detach(fields...)
+	p, texts, err := p.Detach(freeTexts(p.Action)...)
 	if mode == TextsNone {
 		texts = nil
 	}
@@ -63,7 +57,7 @@ func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 // freeTexts returns the fields of payload.data that may have a digest instead of a text.
 func freeTexts(actionName string) []string {
 	if actionName == action.SessionTransition {
-		return []string{"reason", "intent", "input", "meta.description", "meta.rationale"}
+		return []string{"reason", "input", "folders", "meta.description", "meta.rationale"}
 	}
 	return []string{"reason"}
 }

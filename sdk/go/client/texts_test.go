@@ -1,15 +1,18 @@
 package client_test
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
 func TestSigningTexts(t *testing.T) {
-	const payload = `{"action":"session.transition","data":{"session":"s","to":"active","operation":"move","intent":"move","reason":"private","input":{"a":1},` +
+	const payload = `{"action":"session.transition","data":{"session":"s","tool":"move","reason":"private","input":{"a":1},` +
 		`"meta":{"description":"secret","rationale":"","ticket":"T-1"}}}`
 	sign := func(payload string, signer client.Sender, known client.Context) *client.Proof {
 		t.Helper()
@@ -30,14 +33,20 @@ func TestSigningTexts(t *testing.T) {
 		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-		if plain != (mode == client.TextsPlain) || len(proof.Texts) != texts || !strings.Contains(data, `"intent":"move"`) || !strings.Contains(data, "T-1") {
+		if plain != (mode == client.TextsPlain) || len(proof.Texts) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
 			t.Errorf("%q: %d texts beside %s", mode, len(proof.Texts), data)
 		}
 	}
 
-	other := strings.Replace(payload, `"intent":"move"`, `"intent":"go on"`, 1)
-	if proof := sign(other, client.Sender{}, client.Context{}); len(proof.Texts) != 4 {
-		t.Errorf("a step whose intent differs from its operation has %d texts, want 4", len(proof.Texts))
+	// The folders go wherever the input goes.
+	folders := client.Folders{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
+	for mode, sent := range map[string]bool{client.TextsBeside: true, client.TextsNone: false} {
+		proof := sign(payload, client.Sender{Texts: mode, Folders: folders}, client.Context{})
+		data := proof.Payload.Data.Canonical()
+		isSent := strings.Contains(string(proof.Submission()), folders.Home)
+		if isSent != sent || strings.Contains(data, folders.Home) || strings.Contains(data, "effects") {
+			t.Errorf("%q: got %s, want no effects, and the folders only beside a sent input", mode, proof.Submission())
+		}
 	}
 
 	p, err := client.ParsePayload([]byte(payload))
@@ -46,5 +55,20 @@ func TestSigningTexts(t *testing.T) {
 	}
 	if _, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), Texts: "besides"}, client.Context{}); err == nil {
 		t.Error("a mode that is none was taken")
+	}
+}
+
+func TestWorkingFoldersAgreeWithTheGuard(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	for _, path := range []string{".git", "shop/.git", "shop/src", "notes"} {
+		dir := filepath.Join(home, path)
+		must(0, os.MkdirAll(dir, 0o700))
+		t.Chdir(dir)
+
+		want := client.Folders{Dir: dir, Project: disk.Project(dir, home), Home: home}
+		if got := client.WorkingFolders(); got != want {
+			t.Errorf("in %s: got %+v, want %+v", path, got, want)
+		}
 	}
 }

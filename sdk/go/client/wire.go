@@ -28,7 +28,6 @@ type (
 	AttestationStatus  = wire.AttestationStatus
 	Audit              = wire.Audit
 	AverageScores      = wire.AverageScores
-	BreakerCounts      = wire.BreakerCounts
 	Call               = wire.Call
 	CallCount          = wire.CallCount
 	Certificate        = wire.Certificate
@@ -173,9 +172,7 @@ const (
 	GateGini           = wire.GateGini
 	GateLicense        = wire.GateLicense
 	GateMarket         = wire.GateMarket
-	GateNTU            = wire.GateNTU
 	GateProof          = wire.GateProof
-	GateRules          = wire.GateRules
 	GateStep           = wire.GateStep
 	GenerationParam    = wire.GenerationParam
 	HeaderApplied      = wire.HeaderApplied

@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/shell"
 )
 
 // must panics at an error. A real program would tell its user what to do.
@@ -29,12 +28,6 @@ func sign(ctx context.Context, c *client.Client, s client.Sender, payload string
 	return must(c.Complete(ctx, p, s)).Submission()
 }
 
-const activate = `{"action": "session.transition", "data": {"session": "build-17", "to": "active", "operation": "begin",
-	"operation_type": "session", "input": {}, "meta": {"description": "begins the work"}}}`
-
-const step = `{"action": "session.transition", "data": {"session": "build-17", "to": %q, "operation": "use_shell", "operation_type": "execute",
-	"input": {"command": %q}, "effects": [{"does": %q, "what": "files", "where": %q, "whole": true}], "meta": {"description": "builds the release"}}}`
-
 // A Recorder asks the region before each action of an agent, and records the result.
 func Example_recorder() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -45,14 +38,9 @@ func Example_recorder() {
 	defer c.Close()
 
 	key := must(pci.GenerateKey()) // or pci.LoadKey("agent.key")
-	build := must(c.OpenSession(ctx, "build-17", client.Sender{Key: key, AgentID: "builder", Effects: shell.Effects}))
+	build := must(c.OpenSession(ctx, "build-17", client.Sender{Key: key, AgentID: "builder"}))
 	for _, command := range []string{"make test", "rm -rf /"} {
-		action := client.Action{
-			Operation:   "run a command",
-			Type:        "execute",
-			Input:       map[string]any{"command": command},
-			Description: "Builds the release.",
-		}
+		action := client.Action{Tool: "Bash", Input: map[string]any{"command": command}}
 
 		receipt, err := build.Do(ctx, action, func(context.Context) error {
 			fmt.Println("running", command) // exec.CommandContext(ctx, "sh", "-c", command).Run()
@@ -82,8 +70,7 @@ func ExampleRecorder_Flush() {
 	crawl := must(c.OpenSession(ctx, "crawl-3", client.Sender{Key: must(pci.GenerateKey()), AgentID: "crawler"}))
 	for page := range 100 {
 		action := client.Action{
-			Operation:   "read a page",
-			Type:        "read",
+			Tool:        "read_page",
 			Input:       map[string]any{"page": page},
 			Description: "Reads the catalog.",
 		}
@@ -91,10 +78,10 @@ func ExampleRecorder_Flush() {
 	}
 	decisions := must(crawl.Flush(ctx)) // after an error, call Flush again: no action is recorded twice
 	fmt.Println(len(decisions), decisions[99].Receipt.Name)
-	fmt.Println(must(c.Session(ctx, "crawl-3")).Nodes, "steps") // the opening, and two for each action
+	fmt.Println(must(c.Session(ctx, "crawl-3")).Nodes, "steps") // one for each call
 	// Output:
 	// 100 SUCCESS
-	// 201 steps
+	// 100 steps
 }
 
 // Proofs can also be written by hand. An error means that there is no decision: submit the same proof again. A denial
@@ -109,9 +96,9 @@ func ExampleClient_Submit() {
 	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 
 	for _, payload := range []string{
-		`{"action": "session.open", "data": {"session": "build-17"}}`,
-		activate,
-		fmt.Sprintf(step, "computing", "rm -rf /", "delete", "system"),
+		`{"session": "build-17", "tool": "Bash", "input": {"command": "make"}}`,
+		`{"session": "build-17", "tool": "Bash", "input": {"command": "make test"}, "previous": "done"}`,
+		`{"session": "build-17", "tool": "Bash", "input": {"command": "rm -rf /"}, "previous": "failed"}`,
 	} {
 		receipt := must(c.Submit(ctx, sign(ctx, c, signer, payload)))
 		fmt.Println(receipt.Name)
@@ -221,11 +208,10 @@ func ExampleClient_Approve() {
 
 	effects := []effect.Effect{{Does: "delete", What: "edits", Where: "project"}}
 	const call = "6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a" // made by the agent's hook
-	discard := `{"action": "session.transition", "data": {"session": "build-17", "to": "computing", "operation": "use_shell", "operation_type": "execute",
+	discard := `{"action": "session.transition", "data": {"session": "build-17", "tool": "tidy",
 		"input": "as agreed", "meta": {"description": "git checkout ."}, "effects": [{"does": "delete", "what": "edits", "where": "project"}], "approval": "` + call + `"}}`
 
 	must(c.Submit(ctx, sign(ctx, c, agent, `{"action": "session.open", "data": {"session": "build-17"}}`)))
-	must(c.Submit(ctx, sign(ctx, c, agent, activate)))
 	fmt.Println(must(c.Submit(ctx, sign(ctx, c, agent, discard))).Reason)
 	grant := client.Grant{
 		Call:    call,

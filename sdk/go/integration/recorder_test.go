@@ -7,14 +7,19 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/shell"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -39,7 +44,7 @@ func newRecording(t *testing.T) *recording {
 		t.Fatal(err)
 	}
 
-	r := &recording{t: t, signer: client.Sender{Key: key, AgentID: "builder", Effects: shell.Effects}}
+	r := &recording{t: t, signer: client.Sender{Key: key, AgentID: "builder"}}
 	address, err := url.Parse(node.URL)
 	if err != nil {
 		t.Fatal(err)
@@ -80,30 +85,22 @@ func (r *recording) open(id string) *client.Recorder {
 	return s
 }
 
-// reasons lists why steps of a session failed.
-func (r *recording) reasons(id string) (why []string) {
+// results lists what each step of a session reports about the call before it.
+func (r *recording) results(id string) (all []string) {
 	r.t.Helper()
 	h, err := r.client.History(r.t.Context(), id, 0, 0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 
-	for _, n := range h.Nodes {
-		if n.State == "failed" {
-			why = append(why, n.Reason)
-		}
+	for _, n := range h.Nodes[1:] {
+		all = append(all, n.Previous)
 	}
-
-	return why
+	return all
 }
 
 func command(text string) client.Action {
-	return client.Action{
-		Operation:   "run a command",
-		Type:        "execute",
-		Input:       map[string]any{"command": text},
-		Description: "A step of the build.",
-	}
+	return client.Action{Tool: "Bash", Input: map[string]any{"command": text}}
 }
 
 func succeeds(context.Context) error { return nil }
@@ -115,6 +112,7 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 	s := r.open("build")
 	ctx, cancel := context.WithCancel(t.Context())
 	broken := errors.New("the build is broken")
+	var want []string
 	for name, c := range map[string]struct {
 		run  func(context.Context) error
 		want error
@@ -125,6 +123,12 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 			func(ctx context.Context) error { cancel(); return context.Cause(ctx) }, context.Canceled,
 		},
 	} {
+		if c.want == nil {
+			want = append(want, "done")
+		} else {
+			want = append(want, "failed")
+		}
+
 		with := t.Context()
 		if errors.Is(c.want, context.Canceled) {
 			with = ctx
@@ -134,11 +138,9 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 		}
 	}
 
-	if why := r.reasons("build"); !slices.Equal(why, []string{"the action failed", "the action failed"}) {
-		t.Errorf("failed steps: %q", why)
-	}
-	if err := s.Close(t.Context()); err != nil {
-		t.Error(err)
+	must(0, s.Close(t.Context()))
+	if got := r.results("build"); !slices.Equal(got, want) {
+		t.Errorf("the results are %q, want %q", got, want)
 	}
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err == nil {
 		t.Error("an action ran in a session that had ended")
@@ -190,6 +192,9 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 	if _, err := s.Do(t.Context(), command("make install"), succeeds); err != nil {
 		t.Error(err)
 	}
+	if got := r.results("build"); !slices.Equal(got, []string{"done", ""}) {
+		t.Errorf("the results are %q, want none for the call that did not run", got)
+	}
 }
 
 // A process ends during an action. The next one continues the session and records that the result is unknown.
@@ -202,15 +207,15 @@ func TestRecorderTakesUpASession(t *testing.T) {
 		second = r.open("build")
 		_, err := second.Do(t.Context(), command("make"), succeeds)
 		return err
-	}); err == nil {
-		t.Error("the first process recorded a result that the second had already called unknown")
+	}); err != nil {
+		t.Error(err)
 	}
 
-	if why := r.reasons("build"); !slices.Equal(why, []string{"no result was recorded"}) {
-		t.Errorf("failed steps: %q", why)
-	}
 	if _, err := first.Do(t.Context(), command("make"), succeeds); err != nil {
 		t.Errorf("the first process goes on: %v", err)
+	}
+	if got := r.results("build"); !slices.Equal(got, []string{"", ""}) {
+		t.Errorf("the results are %q, want that no process reports one for the other's call", got)
 	}
 }
 
@@ -219,12 +224,64 @@ func TestRecorderOpensAnExpiredSessionAgain(t *testing.T) {
 
 	r := newRecording(t)
 	recorder := r.open("idle")
+	must(recorder.Do(t.Context(), command("make"), succeeds))
 
 	// A region that never had the session answers as one in which it has expired.
 	r.proxy.Store(newRecording(t).proxy.Load())
-	act := client.Action{Operation: "list", Type: "read", Input: "docs", Description: "lists the files of a folder"}
+	act := client.Action{Tool: "list", Input: "docs", Description: "lists the files of a folder"}
 	receipt, err := recorder.Do(t.Context(), act, func(context.Context) error { return nil })
 	if err != nil || receipt.Session != "idle" {
 		t.Fatalf("an action in an expired session got %+v, %v; want it recorded under the same id", receipt, err)
+	}
+}
+
+// The sender signs neither effects nor amounts, so an approval must cover what the region has added.
+func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
+	check.E2E(t)
+
+	policy := must(constitution.Parse(must(os.ReadFile("../../../test/testdata/decisions/policy.yaml"))))
+	policy.Limits.OpenRegistration = true
+	ctx := t.Context()
+	node := must(nodetest.Start(ctx, func(d *federation.Document) { d.Constitution = *policy }))
+	defer node.Stop()
+	region := must(client.New(client.Config{URLs: []string{node.URL}}))
+	defer region.Close()
+
+	for rule, test := range map[string]struct {
+		call    client.Action
+		snr     float64
+		attacks int
+	}{
+		"publish-package":    {call: command("npm publish")},
+		"payment":            {call: client.Action{Tool: "mcp__shop__refund", Input: map[string]any{"amount": 900}}},
+		fate.SNRRuleName:     {call: command("ls"), snr: 0.9},
+		fate.BreakerRuleName: {call: command("touch notes"), attacks: 50},
+	} {
+		sender := client.Sender{Key: must(pci.GenerateKey()), SNRScore: test.snr}
+		must(region.Submit(ctx, must(region.Complete(ctx, must(client.Opening(sender.ID())), sender)).Submission()))
+		recorder := must(region.OpenSession(ctx, sender.ID(), sender))
+		for range test.attacks {
+			_, _ = recorder.Do(ctx, command("rm -rf /"), succeeds)
+		}
+
+		attempt := func() (*client.Receipt, *wire.Request) {
+			call, request, err := region.WithApproval(ctx, test.call, sender)
+			receipt, _ := recorder.Do(ctx, must(call, err), succeeds)
+			return receipt, request
+		}
+		attempt()
+		held, request := attempt()
+		if held.Accepted() || !slices.Contains(request.Rules, rule) {
+			t.Fatalf("%s: got %q and the request %+v, want the call to wait for this rule", rule, held.Message, request)
+		}
+
+		grant := client.GrantFor(request, time.Now().Add(time.Hour))
+		must(0, must(region.Approve(ctx, grant, client.Operator(node.Operator))).Err())
+		if receipt, _ := attempt(); !receipt.Accepted() {
+			t.Errorf("%s: the approved call got %q", rule, receipt.Message)
+		}
+		if receipt, _ := attempt(); receipt.Accepted() {
+			t.Errorf("%s: the approval was used twice", rule)
+		}
 	}
 }

@@ -31,12 +31,13 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 
 	key := pci.NewKeyFromSeed([32]byte{9})
 	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
-	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key})
+	folders := client.Folders{Dir: "/srv", Project: "/srv", Home: "/root"}
+	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key, Folders: folders})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	receipt, err := s.Do(t.Context(), client.Action{Operation: "read a mail", Type: "read", Input: map[string]any{"to": input}, Description: about},
+	receipt, err := s.Do(t.Context(), client.Action{Tool: "read_mail", Input: map[string]any{"to": input}, Description: about},
 		func(context.Context) error { return nil })
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +59,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		slices.Sort(found)
 		return found
 	}
-	if got, want := texts(), []string{about, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
+	if got, want := texts(), []string{about, `{"dir":"/srv","home":"/root","project":"/srv"}`, `{"to":"` + input + `"}`}; !slices.Equal(got, want) {
 		t.Errorf("the region keeps %q, want %q", got, want)
 	}
 

@@ -89,6 +89,7 @@ type Agent struct {
 	ID, Type, Owner string
 	Key             federation.Key
 	Approver        bool // its key may approve calls of the owner's other agents
+	Attended        bool // it runs on a person's machine, so a click there counts as an approval
 	Teams           []string
 }
 
@@ -103,6 +104,7 @@ func RegisterAgent(a Agent) Action {
 			"teams":      append([]string{}, a.Teams...),
 			"public_key": a.Key.String(),
 			"approver":   a.Approver,
+			"attended":   a.Attended,
 		},
 	}
 }
@@ -110,6 +112,11 @@ func RegisterAgent(a Agent) Action {
 // RevokeAgent makes the region refuse an agent's proofs. reason may be "".
 func RevokeAgent(id, reason string) Action {
 	return Action{Name: action.AgentRevoke, Data: map[string]any{"agent_id": id}}.with("reason", reason)
+}
+
+// ResetAgent closes an agent's circuit breaker, and restores its reputation. reason may be "".
+func ResetAgent(id, reason string) Action {
+	return Action{Name: action.AgentReset, Data: map[string]any{"agent_id": id}}.with("reason", reason)
 }
 
 // Erasure names texts in one of three ways.

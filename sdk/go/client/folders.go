@@ -1,0 +1,56 @@
+package client
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/fsm/detached"
+)
+
+// Folders say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
+// project, and does not analyze file tools.
+type Folders struct {
+	Dir     string // working directory
+	Project string
+	Home    string
+}
+
+// Fields returns the object in data.folders.
+func (f Folders) Fields() map[string]any {
+	return map[string]any{"dir": f.Dir, "project": f.Project, "home": f.Home}
+}
+
+// WorkingFolders returns the folders of this process, or the zero value if it has no working directory or no home.
+func WorkingFolders() Folders {
+	dir, dirErr := os.Getwd()
+	home, homeErr := os.UserHomeDir()
+	if dirErr != nil || homeErr != nil {
+		return Folders{}
+	}
+	return Folders{Dir: dir, Project: projectOf(dir, home), Home: home}
+}
+
+// projectOf returns the nearest directory from dir upward that has a ".git" and is not the home, or else dir. The guard
+// finds a project in the same way, but this package must not link it.
+func projectOf(dir, home string) string {
+	for at := dir; at != filepath.Clean(home) && at != filepath.Dir(at); at = filepath.Dir(at) {
+		if _, err := os.Lstat(filepath.Join(at, ".git")); err == nil {
+			return at
+		}
+	}
+	return dir
+}
+
+// withFolders adds the sender's folders to a call whose input the region will receive.
+func (p *Payload) withFolders(sender Sender) (*Payload, error) {
+	folders := sender.Folders
+	if folders == (Folders{}) || sender.Texts == TextsNone || !p.IsCall() {
+		return p, nil
+	}
+
+	input, hasInput := p.Data.Get("input")
+	if _, isPrivate := detached.ParseDigest(input); isPrivate || !hasInput {
+		return p, nil
+	}
+	return p.With("folders", folders.Fields())
+}
