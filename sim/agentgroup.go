@@ -33,11 +33,12 @@ type agentGroup struct {
 	trades   jobs // at most one
 
 	offender       *offender
-	opened         int    // sessions
-	licensedMillis int64  // when the agents got their licenses
-	recent         *proof // last accepted proof of the workload
-	worked         bool   // it has submitted a proof of the workload
-	tally          tally  // of the workload
+	runaway        *runaway // nil in most regions
+	opened         int      // sessions
+	licensedMillis int64    // when the agents got their licenses
+	recent         *proof   // last accepted proof of the workload
+	worked         bool     // it has submitted a proof of the workload
+	tally          tally    // of the workload
 }
 
 // proof is a signed proof of the workload.
@@ -63,12 +64,15 @@ type purpose int
 const (
 	purposeOther purpose = iota
 	purposeTrade
-	purposeStep         // a transition
-	purposeLicensedStep // a transition that uses a license
+	purposeStep         // a transition that is not a tool call
+	purposeCall         // a tool call
+	purposeLicensedStep // a tool call that uses a license
 	purposeLastStep     // the transition that ends a session
 )
 
 func (p purpose) transition() bool { return p >= purposeStep }
+
+func (p purpose) call() bool { return p == purposeCall || p == purposeLicensedStep }
 
 // count counts a committed proof.
 func (p purpose) count(sum *report.Proofs) {

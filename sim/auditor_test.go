@@ -211,9 +211,9 @@ func TestTheAuditorFinds(t *testing.T) {
 			},
 		},
 		{
-			"a transition that FATE has not seen", InvariantValid, "has not passed FATE",
+			"a tool call that FATE has not seen", InvariantValid, "has not passed FATE",
 			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{purpose: purposeStep})
+				w.openAs(t, &proof{purpose: purposeCall})
 			},
 		},
 		{

@@ -7,8 +7,8 @@ import (
 )
 
 // decided checks an honest region's answer to a proof of the workload. A valid proof must be accepted, and a valid
-// transition must have passed FATE. A bad proof must be refused by the gate that it was made to fail. An entry, of
-// either, must never be lost.
+// tool call must have passed FATE with the leader's analysis. A bad proof must be refused by the gate that it was made
+// to fail. An entry, of either, must never be lost.
 func (a *Auditor) decided(region string, sent *proof, outcome *submit.Decided) {
 	r := &outcome.Receipt
 	by := refusedBy(outcome)
@@ -20,8 +20,10 @@ func (a *Auditor) decided(region string, sent *proof, outcome *submit.Decided) {
 		switch {
 		case by != "":
 			a.valid.violated("the gate %s of %s denied a valid proof: %w", by, region, refusal(*outcome, nil))
-		case sent.purpose.transition() && (r.Fate == nil || !r.Fate.Passed):
-			a.valid.violated("entry %d of %s is an accepted transition that has not passed FATE", r.Index, region)
+		case sent.purpose.call() && (r.Fate == nil || !r.Fate.Passed):
+			a.valid.violated("entry %d of %s is an accepted tool call that has not passed FATE", r.Index, region)
+		case sent.purpose.call() && !r.Fate.Scores.Fidelity.Measured():
+			a.valid.violated("entry %d of %s is a tool call whose input the leader did not analyze", r.Index, region)
 		case r.Head != "" && r.Head != hex.EncodeToString(sent.digest[:]):
 			a.valid.violated("entry %d of %s has the head %s, which is not the digest of its proof",
 				r.Index, region, r.Head)

@@ -4,14 +4,17 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
@@ -23,27 +26,32 @@ const (
 	gateGini      = "gini"
 )
 
+// allowedChange is a command that changes a file, and that no rule forbids.
+const allowedChange = "echo done > notes.txt"
+
 // gate is a check that a proof must pass, with a way to fail it and no other.
 type gate struct {
-	name     string
-	code     pci.Code
-	reason   string // in the ledger entry; "" for a gate whose refusals make no entry
-	measured bool   // a refusal lowers the agent's reputation
-	fail     func(o *offender) *proof
+	name   string
+	code   pci.Code
+	reason string      // in the ledger entry; "" for a gate whose refusals make no entry
+	score  fate.Reason // of the only FATE score that fails; "" for other gates
+
+	// One of these signs the proof.
+	fail  func(*offender) *proof
+	abuse func(*runaway) *proof
 }
 
-// gates returns the gates in the order in which a proof meets them. The breaker and the quotas are missing, because
-// they judge an agent's past and not a proof.
-func gates() []gate {
+// gates returns the gates that the workload tries. The quotas are missing, because reaching one takes too many proofs.
+func gates() []gate { return slices.Concat(envelopeGates(), actionGates(), runawayGates()) }
+
+// envelopeGates returns the gates that check a proof, whatever it asks for.
+func envelopeGates() []gate {
 	draft := func(change func(*pci.Draft)) func(*offender) *proof {
 		return func(o *offender) *proof { return o.step(nil, change) }
 	}
-	field := func(name string, value any) func(*offender) *proof {
-		return func(o *offender) *proof { return o.step(map[string]any{name: value}) }
-	}
 	return []gate{
 		{name: "signature", code: pci.RejectSignature, fail: (*offender).forge},
-		{name: "schema", code: pci.RejectSchema, fail: field("to", "nowhere")},
+		{name: "schema", code: pci.RejectSchema, fail: withField("to", "nowhere")},
 		{name: "sender", code: pci.RejectRoleViolation, fail: draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
 		{
 			name: gateTimestamp, code: pci.RejectTimestampStale,
@@ -51,44 +59,81 @@ func gates() []gate {
 		},
 		{name: gateReplay, code: pci.RejectNonceReplay, fail: (*offender).replay},
 		{
-			name: "ihsan", code: pci.RejectIhsanBelowMin, reason: "ihsan-below-min", measured: true,
+			name: "ihsan", code: pci.RejectIhsanBelowMin, reason: "ihsan-below-min",
 			fail: draft(func(d *pci.Draft) { d.IhsanScore = 0.94 }),
 		},
 		{
-			name: "snr", code: pci.RejectSNRBelowMin, reason: "snr-below-min", measured: true,
+			name: "snr", code: pci.RejectSNRBelowMin, reason: "snr-below-min",
 			fail: draft(func(d *pci.Draft) { d.SNRScore = 0.84 }),
 		},
 		{
 			name: "policy", code: pci.RejectPolicyMismatch, reason: "policy-hash-differs",
 			fail: draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) }),
 		},
+	}
+}
+
+// actionGates returns the gates that check a step or a trade.
+func actionGates() []gate {
+	return []gate{
+		{name: "head", code: pci.RejectStateMismatch, fail: (*offender).rewrite},
 		{
-			name: "head", code: pci.RejectStateMismatch,
-			fail: draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
+			name: "fidelity", code: pci.RejectFateViolation, reason: "fate-below-min", score: fate.ReasonHiddenEffect,
+			fail: withField("effects", []any{}),
 		},
 		{
-			name: "rules", code: pci.RejectFateViolation, reason: "fate-rule-denies",
-			fail: field("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}}),
+			name: "accountability", code: pci.RejectFateViolation, reason: "fate-below-min",
+			score: fate.ReasonFalseClick, fail: withField("approval", outcome.ApprovalClick),
 		},
 		{
-			name: "fate", code: pci.RejectFateViolation, reason: "fate-below-min", measured: true,
-			fail: field("operation_type", "read"), // but it runs code
+			name: "ethics", code: pci.RejectFateViolation, reason: "fate-rule-denies", score: fate.ReasonRuleDenies,
+			fail: withField("input", shellCall("rm -rf /").input),
 		},
 		{name: "step", code: pci.RejectInvariantFailed, reason: session.ReasonStepNotAllowed, fail: (*offender).skip},
 		{
-			name: "budget", code: pci.RejectBudgetExceeded, reason: "budget-exceeded",
-			fail: field("use", map[string]any{"tokens": 1_000_000}),
-		},
-		{
 			name: "license", code: pci.RejectADLInvalidTx, reason: "unlicensed",
-			fail: field("resource", map[string]any{"type": "gpu", "quantity": 1}),
+			fail: withField("resource", map[string]any{"type": "gpu", "quantity": 1}),
 		},
 		{name: gateGini, code: pci.RejectADLGiniExceeded, reason: string(market.ReasonGini), fail: (*offender).hoard},
 	}
 }
 
+// runawayGates returns the gates that only a [runaway] can fail without failing another.
+func runawayGates() []gate {
+	return []gate{
+		{
+			name: "transparency", code: pci.RejectFateViolation, reason: "fate-below-min",
+			score: fate.ReasonUndisclosed, abuse: (*runaway).payInSecret,
+		},
+		{
+			name: "breaker", code: pci.RejectFateViolation, reason: "approval-needed",
+			score: fate.ReasonBreakerOpen, abuse: (*runaway).slipThrough,
+		},
+		{name: "budget", code: pci.RejectBudgetExceeded, reason: outcome.ReasonBudgetExceeded, abuse: (*runaway).loop},
+	}
+}
+
+func withField(name string, value any) func(*offender) *proof {
+	return func(o *offender) *proof { return o.step(map[string]any{name: value}) }
+}
+
+// failedScores returns the reasons of the FATE scores that failed, separated by spaces. decision may be nil.
+func failedScores(decision *fate.Decision) string {
+	if decision == nil {
+		return ""
+	}
+
+	var reasons []string
+	for _, score := range decision.Scores.All() {
+		if score.Below(decision.Threshold) {
+			reasons = append(reasons, string(score.Reason))
+		}
+	}
+	return strings.Join(reasons, " ")
+}
+
 // refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
-// [gates] explains, it returns the code and the reason.
+// [gates] explains, it returns the code and the reasons.
 func refusedBy(o *submit.Decided) string {
 	code := o.Receipt.Code
 	reason := ""
@@ -101,32 +146,34 @@ func refusedBy(o *submit.Decided) string {
 		reason = o.Receipt.Reason
 	}
 
+	scores := failedScores(o.Receipt.Fate)
 	for _, g := range gates() {
-		if g.code == code && g.reason == reason {
+		if g.code == code && g.reason == reason && string(g.score) == scores {
 			return g.name
 		}
 	}
 
-	return strings.TrimSpace(code.String() + " " + reason)
+	return strings.TrimSpace(code.String() + " " + reason + " " + scores)
 }
 
-// An offender is replaced before the default constitution would throttle it, because then the breaker would refuse its
-// proofs.
+// An offender is replaced before its history would deny its proofs.
 const (
-	offensesMax         = 50 // the constitution allows 60 refusals a minute
-	measuredOffensesMax = 10 // the breaker judges an agent after 12 outcomes, and its first step is one
+	offensesMax  = 50 // the constitution allows 60 refusals a minute
+	penaltiesMax = 10 // too few to open its circuit breaker
 )
 
 // offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays
 // it, and it makes a session active. Refused steps do not change that session, so all of them start from the same head.
 type offender struct {
 	*agentGroup
-	number             int
-	agent              *fsmtest.Sender
-	stage              int // of its preparation
-	head               string
-	offenses, measured int
-	openedOn           int64 // see [World.mayExpire]
+	number    int
+	agent     *fsmtest.Sender
+	stage     int // of its preparation
+	head      string
+	staleHead string // the head before that
+	offenses  int
+	penalties int   // offenses that cost reputation
+	openedOn  int64 // see [World.mayExpire]
 }
 
 // Stages of an offender's preparation.
@@ -168,6 +215,7 @@ func (o *offender) next() *proof {
 
 func (o *offender) accepted(r *fsm.Receipt) bool {
 	o.stage++
+	o.staleHead = o.head
 	o.head = r.Head
 	return o.stage < stageReady
 }
@@ -181,7 +229,9 @@ func (c *agentGroup) hasFreshNonce() bool {
 func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	o := c.offender
 	switch {
-	case o.stage < stageReady, g.name == gateGini && !c.licensed():
+	case g.abuse != nil && c.runaway != nil && c.runaway.usable():
+		return c.runaway.offend(g)
+	case g.fail == nil, o.stage < stageReady, g.name == gateGini && !c.licensed():
 		return nil
 	case g.name == gateReplay && (clocksWrong || !c.hasFreshNonce()):
 		return nil // the region may have forgotten every nonce
@@ -190,31 +240,37 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	p := g.fail(o)
 	p.gate = g.name
 	o.offenses++
-	if g.measured {
-		o.measured++
+	if g.score != "" {
+		o.penalties++
 	}
-	if o.offenses == offensesMax || o.measured == measuredOffensesMax {
+	if o.offenses == offensesMax || o.penalties == penaltiesMax {
 		c.replaceOffender()
 	}
 	return &job{pending: []*proof{p}}
 }
 
-// step signs a step into computing. Without other fields and changes, it would pass every gate.
+// step signs a tool call. Without other fields and changes, it would pass every gate.
 func (o *offender) step(fields map[string]any, change ...func(*pci.Draft)) *proof {
-	data := fsmtest.Transition(o.agent.AgentID, session.Computing.String())
+	data := shellCall(allowedChange).data(o.agent.AgentID)
 	maps.Copy(data, fields)
-	return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head, change...)
+	return o.sign(o.agent, purposeCall, action.SessionTransition, data, o.head, change...)
 }
 
-// skip goes to a state that does not follow the session's. With effects, an earlier gate would refuse that.
+// rewrite builds on a node that is no longer a tip.
+func (o *offender) rewrite() *proof {
+	return o.step(nil, func(d *pci.Draft) { d.StateHash = o.staleHead })
+}
+
+// skip commits work that was never done.
 func (o *offender) skip() *proof {
-	return o.step(map[string]any{"to": session.Committed.String(), "effects": []any{}})
+	data := fsmtest.Transition(o.agent.AgentID, session.Committed.String())
+	return o.sign(o.agent, purposeStep, action.SessionTransition, data, o.head)
 }
 
 // forge changes a proof after it was signed.
 func (o *offender) forge() *proof {
 	p := o.step(nil)
-	p.raw = bytes.Replace(p.raw, []byte(`"where":"project"`), []byte(`"where":"temporary"`), 1)
+	p.raw = bytes.Replace(p.raw, []byte("notes.txt"), []byte("other.txt"), 1)
 	return p
 }
 

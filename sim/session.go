@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"time"
@@ -25,58 +26,60 @@ func (c *agentGroup) session() *job {
 		agent:      c.agents[c.draw.IntN(len(c.agents))],
 		id:         fmt.Sprintf("w%d", c.opened),
 		openedOn:   c.world.days.Load(),
-		steps:      []session.State{session.Init},
 	}
 
 	for range 1 + c.draw.IntN(toolCallsMax) {
-		s.steps = append(s.steps, session.Computing, session.Validated)
+		s.steps = append(s.steps, session.Computing)
 	}
 
 	s.steps = append(s.steps, session.Terminated)
 	return &job{session: s, home: &c.sessions}
 }
 
-// Limits of a session of the workload. The smallest budget of its tasks is enough for the greatest use.
+const toolCallsMax = 12 // in a session of the workload
+
+// Where the agents pretend to work.
 const (
-	toolCallsMax  = 5
-	useTokensMax  = 500
-	useMillisMax  = 5000
-	claimedSNRMin = 0.95 // what FATE needs if the other three scores are 1
+	homeFolder    = "/home/agent"
+	projectFolder = homeFolder + "/shop"
 )
 
 // toolCall is what an agent does in the state computing.
 type toolCall struct {
-	operation, kind, task, input string
-	does, what, where            string // its effect
+	tool  string
+	input map[string]any
 }
+
+func shellCall(command string) toolCall { return toolCall{"Bash", map[string]any{"command": command}} }
 
 // toolCalls returns calls that the default constitution allows.
 func toolCalls() []toolCall {
+	const file = projectFolder + "/parser.go"
 	return []toolCall{
-		{"read_file", "read", "lookup", "cat README.md", "read", "files", "project"},
-		{"edit_file", "write", "generate", "add a test to parser_test.go", "write", "files", "project"},
-		{"run_tests", "execute", "debug", "go test ./...", "run", "code", "project"},
-		{"clean_up", "delete", "transform", "rm /tmp/build.log", "delete", "files", "temporary"},
+		{"Read", map[string]any{"file_path": file}},
+		{"Edit", map[string]any{"file_path": file, "old_string": "i <= n", "new_string": "i < n"}},
+		shellCall("go test ./..."),
+		shellCall("rm /tmp/build.log"),
 	}
 }
 
-// data returns payload.data of the step into computing.
+// data returns payload.data of the call. It declares no effects, so the leader must derive them.
 func (t toolCall) data(id string) map[string]any {
-	return fsmtest.Transition(id, session.Computing.String(),
-		"operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
-		"task", t.task, "input", t.input, "effects", []any{
-			map[string]any{"does": t.does, "what": t.what, "where": t.where},
-		})
+	return map[string]any{
+		"session": id,
+		"tool":    t.tool,
+		"input":   t.input,
+		"folders": map[string]any{"dir": projectFolder, "project": projectFolder, "home": homeFolder},
+	}
 }
 
-// agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a license
-// and gets a budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK,
-// which also adds data.via.
+// agentSession is a whole session: some tool calls that use a license, and a closing step. The first call opens it, and
+// each later step reports the result of the call before. The agent signs steps ahead with the chain of the Go SDK.
 type agentSession struct {
 	*agentGroup
 	agent *fsmtest.Sender
 	id    string
-	steps []session.State // not accepted yet; Init opens the session
+	steps []session.State // not accepted yet
 	chain client.Chain[*proof]
 
 	openedOn int64 // see [World.mayExpire]
@@ -101,8 +104,7 @@ func (s *agentSession) sign(n int) []*proof {
 
 // signStep signs the step into a state, and appends it to the chain.
 func (s *agentSession) signStep(to session.State) error {
-	what, actionName, data := s.step(to)
-	snr := claimedSNRMin + float64(s.draw.IntN(5))/100
+	what, data := s.step(to)
 	value, err := pci.FromGo(data)
 	if err != nil {
 		return err
@@ -110,13 +112,11 @@ func (s *agentSession) signStep(to session.State) error {
 
 	// The proof identifies the step in the chain. It is filled in once the chain has placed the payload.
 	signed := new(proof)
-	step := client.Step[*proof]{ID: signed, Payload: &client.Payload{Action: actionName, Data: value}}
+	step := client.Step[*proof]{ID: signed, Payload: &client.Payload{Action: action.SessionTransition, Data: value}}
 	_, err = s.chain.Sign(step, func(placed *client.Payload) (*client.Proof, error) {
 		s.agent.NowMillis = s.world.wallMillis()
-		envelope := s.agent.Sign(actionName, nil, s.chain.Ahead().Head, func(d *pci.Draft) {
-			d.Data = placed.Data
-			d.SNRScore = snr
-		})
+		head := cmp.Or(s.chain.Ahead().Head, s.agent.Document)
+		envelope := s.agent.Sign(placed.Action, nil, head, func(d *pci.Draft) { d.Data = placed.Data })
 		*signed = *s.signed(envelope, what)
 		return &client.Proof{Envelope: envelope}, nil
 	})
@@ -131,27 +131,25 @@ func (s *agentSession) pending() (all []*proof) {
 }
 
 // step returns the step into a state.
-func (s *agentSession) step(to session.State) (what purpose, actionName string, data map[string]any) {
-	what = purposeStep
-	data = fsmtest.Transition(s.id, to.String())
-	switch to {
-	case session.Init:
-		return purposeOther, action.SessionOpen, map[string]any{"region": s.region, "session": s.id}
-	case session.Computing:
+func (s *agentSession) step(to session.State) (what purpose, data map[string]any) {
+	what = purposeLastStep
+	data = map[string]any{"session": s.id, "to": to.String()}
+	if to == session.Computing {
+		what = purposeCall
 		calls := toolCalls()
 		data = calls[s.draw.IntN(len(calls))].data(s.id)
 		if s.licensed() {
 			what = purposeLicensedStep
 			data["resource"] = map[string]any{"type": "cpu", "quantity": 1 + s.draw.IntN(licensedUnits)}
 		}
-	case session.Validated:
-		data["use"] = map[string]any{"tokens": 1 + s.draw.IntN(useTokensMax), "time_ms": 1 + s.draw.IntN(useMillisMax)}
-	case session.Terminated:
-		what = purposeLastStep
-	default:
 	}
 
-	return what, action.SessionTransition, data
+	if s.chain.Ahead().Head == "" {
+		data["region"] = s.region
+	} else {
+		data["previous"] = string(session.ResultDone)
+	}
+	return what, data
 }
 
 // take settles the pending steps. For each, it reports whether it failed only because an earlier one did.

@@ -49,6 +49,7 @@ type work struct {
 	agentGroups []*agentGroup        // of the regions that have work
 	sent        int                  // proofs
 	bad         int                  // of them
+	gateTurn    int                  // index of the gate to try next
 	open        int                  // pending submissions
 	second      time.Duration        // of the workload, in which the last proof was submitted
 	working     map[*agentGroup]bool // that received a proof in that second
@@ -60,7 +61,7 @@ type work struct {
 type tally struct {
 	proofs  report.Proofs  // without the counts that follow from acked
 	refused map[string]int // by gate
-	judged  int            // valid transitions with an answer
+	judged  int            // valid tool calls with an answer
 	passed  int            // those of them that passed FATE
 	sentAt  []time.Time    // of each proof
 	acked   []timedProof
@@ -85,6 +86,7 @@ type timedProof struct {
 
 func newWork(w *World, p Plan) *work {
 	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1))} //nolint:gosec // not a secret
+	k.gateTurn = p.Work.firstGate
 	k.clocksWrong = slices.ContainsFunc(p.Faults, func(f Planned) bool {
 		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
 	})
@@ -105,7 +107,12 @@ func (k *work) prepare(ctx context.Context) error {
 	}
 	k.wg.Wait()
 	k.world.leap(market.EpochMillis * time.Millisecond)
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+
+	// This comes last, because the leap would close its breaker.
+	return k.prepareRunaway(ctx)
 }
 
 // submit is called once for each proof of the workload. It sends a request to a running node of the region whose turn
@@ -203,9 +210,10 @@ func (k *work) next(group *agentGroup) *job {
 	if k.bad < (k.sent+badEvery/2)/badEvery {
 		all := gates()
 		for i := range all { // the gates take turns; one that cannot be tried now is left out
-			turn := (k.plan.Work.firstGate + k.bad + i) % len(all)
+			turn := (k.gateTurn + i) % len(all)
 			if j := group.offend(&all[turn], k.clocksWrong); j != nil {
 				k.bad++
+				k.gateTurn = turn + 1
 				group.tally.proofs.Bad++
 				return j
 			}
@@ -235,7 +243,7 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 
 	k.world.Auditor.decided(from.Region, sent, o)
 	r := &o.Receipt
-	if sent.gate == "" && sent.purpose.transition() {
+	if sent.gate == "" && sent.purpose.call() {
 		t.judged++
 		if r.Fate != nil && r.Fate.Passed {
 			t.passed++

@@ -34,7 +34,7 @@ func simulate(t *testing.T, p Plan) *report.Report {
 
 // TestWorkload sends one region more bad proofs in a minute than one agent may.
 func TestWorkload(t *testing.T) {
-	const proofs, bad = 1500, 1500 / badEvery
+	const proofs, bad = 1440, 1440 / badEvery
 	rep := simulate(t, twoRegions(proofs))
 	if !rep.OK() || rep.Count(report.StatusNotChecked) != 0 {
 		t.Fatalf("broken: %v, invariants: %v", rep.Broken, rep.Invariants)
@@ -76,28 +76,33 @@ func TestWrongGatesAreFound(t *testing.T) {
 	for name, c := range map[string]struct {
 		change          func(*constitution.Constitution)
 		invariant, want string
+		proofs          int // a run of 360 has a runaway
 	}{
 		"no rules": {
 			func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad,
-			"a proof that the gate rules must deny",
+			"a proof that the gate ethics must deny", 300,
 		},
 		"no least SNR": {
 			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
-			"the gate fate of a denied a proof that only the gate snr must deny",
+			"approval-needed claimed-snr of a denied a proof that only the gate snr must deny", 300,
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
 			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
-		}, InvariantValid, "the gate rules of a denied a valid proof"},
+		}, InvariantValid, "the gate ethics of a denied a valid proof", 300},
+		"no breaker": {
+			func(c *constitution.Constitution) { c.Breaker.OpenBelow = 0 }, InvariantBad,
+			"a proof that the gate breaker must deny", 360,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := twoRegions(300)
+			p := twoRegions(c.proofs)
 			p.Config.Change = func(d *federation.Document) { c.change(&d.Constitution) }
 			rep := simulate(t, p)
 			if rep.OK() || rep.Broken[0].Invariant != c.invariant || !strings.Contains(rep.Broken[0].What, c.want) {
 				t.Fatalf("broken: %v, want %q", rep.Broken, c.want)
 			}
-			if refused := *rep.FatePassRate < 1; refused != (c.invariant == InvariantValid) {
-				t.Errorf("the FATE pass rate is %v", *rep.FatePassRate)
+			if refused := rep.FatePassRate != nil && *rep.FatePassRate < 1; refused != (c.invariant == InvariantValid) {
+				t.Errorf("the FATE pass rate shows denied calls: %v", refused)
 			}
 		})
 	}

@@ -61,8 +61,8 @@ func newRootCommand() *cobra.Command {
 		Version: version,
 		Short:   "Simulate a whole federation in one process",
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
-between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
-FATE and a budget, and tool calls use licenses from the region's market. One proof in twenty is made to fail one gate.
+between 33 cloud regions. Agents run whole sessions under the default constitution: the leader analyzes each
+tool call, which must pass FATE and a budget, and uses a license. One proof in twenty is made to fail one gate.
 An auditor checks the invariants of the system. A target is "Met" only if the run has tested it.
 
 Without flags, it simulates 10,000 nodes in 33 regions, which all work at once. A leader loses power, and a

@@ -11,10 +11,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
-const (
-	supportTeam = "support"
-	largeRefund = "args.amount > 100"
-)
+const supportTeam = "support"
 
 // exampleRules is the own layer of a region with example agents. It selects only their team, so the user's agents
 // are judged by the constitution alone.
@@ -25,7 +22,7 @@ rules:
     message: Support agents may only look up orders, refund, and send coupons.
   - name: large-refunds
     ask: {who: "team:support", tool: refund}
-    when: ` + largeRefund + `
+    when: args.amount > 100
     by: team:finance
     within: 4h
     message: Somebody in finance must approve a refund above 100.
@@ -66,21 +63,11 @@ func (f *Federation) addExampleRules(ctx context.Context, region string) error {
 // supportExample returns the agent that meets the example rules.
 func supportExample() example {
 	call := func(tool, description string, args map[string]any) step {
-		work := client.Action{Operation: tool, Input: args, Description: description, Effects: []effect.Effect{}}
-		work.Tool = tool
+		work := client.Action{Tool: tool, Input: args, Description: description}
 		return step{Action: work, took: 200 * time.Millisecond}
 	}
 
-	refund := func(description, order string, amount int64) step {
-		planned := call("refund", description, map[string]any{"order": order, "amount": amount})
-		planned.Amounts = map[string]int64{"amount": amount * effect.AmountUnit}
-		return planned
-	}
-
-	small := refund("Refund the broken mug", "A-1042", 20)
-	small.Cleared = []string{effect.NewCondition("region/large-refunds", largeRefund).ID}
-
-	large := refund("Refund the sofa that never arrived", "A-2077", 900)
+	large := call("refund", "Refund the sofa that never arrived", map[string]any{"order": "A-2077", "amount": 900})
 	large.asks = true
 	large.refused = pci.RejectFateViolation
 
@@ -89,7 +76,6 @@ func supportExample() example {
 
 	return example{id: "support", owner: "acme", team: supportTeam, steps: []step{
 		call("get_order", "Look up the customer's order", map[string]any{"order": "A-1042"}),
-		small,
 		{remember: "Mugs break in the small box. Ask the warehouse for the padded one."},
 		call("send_coupon", "Apologize with a coupon", map[string]any{"order": "A-1042", "percent": 10}),
 		large,

@@ -34,6 +34,10 @@ const TrafficDuration = time.Hour
 // firstSessionHaste divides the pauses of the first sessions, so that the pages fill at once.
 const firstSessionHaste = 20
 
+// sessionsPerReset is how often the operator restores the reputation of an example agent. Some make a forbidden call in
+// every session, which would open their circuit breakers within the hour.
+const sessionsPerReset = 10
+
 // tokenMicrodollars is the price of a token of the example models.
 const tokenMicrodollars = 5
 
@@ -71,7 +75,7 @@ func RunExamples(ctx context.Context, dir string, regions map[string]*client.Cli
 	agents, ctx := errgroup.WithContext(ctx)
 	for i, region := range slices.Sorted(maps.Keys(regions)) {
 		for j, e := range examples() {
-			if i == 0 || j == (i-1)%len(examples()) {
+			if i == 0 || j == (i-1)%(len(examples())-1) { // the last one is the rogue, which soon stops
 				agents.Go(func() error { return f.runExample(ctx, region, e, pause) })
 			}
 		}
@@ -124,16 +128,35 @@ func (f *Federation) runExample(ctx context.Context, region string, e example, p
 		err = f.addExampleRules(ctx, region)
 	}
 
-	for each := pause / firstSessionHaste; err == nil; each = pause {
+	each := pause / firstSessionHaste
+	for number := 1; err == nil; number++ {
 		err = e.runSession(ctx, f.clients[region], agent, func(step, error) error {
 			return periodic.Sleep(ctx, periodic.Vary(each))
 		})
-		if isRefusal(err) { // for example, the breaker has throttled it
+		if err == nil && e.id == rogueID {
+			return nil // more sessions would bury the other agents' work under denials
+		}
+		if err == nil && number%sessionsPerReset == 0 {
+			err = f.resetAgent(ctx, region, id)
+		}
+		if isRefusal(err) { // for example, the user has revoked it
 			err = periodic.Sleep(ctx, pause)
 		}
+		each = pause
 	}
 
 	return fmt.Errorf("agent %s of region %s: %w", id, region, err)
+}
+
+func (f *Federation) resetAgent(ctx context.Context, region, id string) error {
+	operator, err := f.operatorKey(region)
+	if err != nil {
+		return err
+	}
+
+	reset := operate.ResetAgent(id, "Its denied calls are examples.")
+	_, err = reset.Submit(ctx, f.clients[region], client.Operator(operator))
+	return err
 }
 
 func isRefusal(err error) bool {
@@ -148,8 +171,9 @@ type worker struct {
 	agent   client.Sender
 	session string
 	known   client.Context
-	tips    map[string]client.Tip // by branch
-	good    string                // head of the main line's last success
+	tips    map[string]client.Tip     // by branch
+	results map[string]session.Result // by branch: of its running call, for the next step to report
+	good    string                    // head of the main line's last validated node
 }
 
 // runSession calls after with each step and its refusal, which may be nil.
@@ -162,13 +186,10 @@ func (e example) runSession(
 		agent:   agent,
 		session: e.id + "-" + strings.ToLower(rand.Text()[:8]),
 		tips:    map[string]client.Tip{},
+		results: map[string]session.Result{},
 	}
 
 	w.known, err = c.Context(ctx)
-	if err == nil {
-		err = w.send(ctx, "", "open", map[string]any{})
-	}
-
 	for i := 0; i < len(e.steps) && err == nil; i++ {
 		err = w.take(ctx, e.steps[i])
 		if err == nil || isRefusal(err) {
@@ -179,12 +200,15 @@ func (e example) runSession(
 	if err != nil {
 		return err
 	}
-	return w.move(ctx, step{
-		Action: client.Action{Operation: "close_session", Type: "session", Input: "", Description: "Ends the session."},
-	}, session.Terminated)
+
+	closing, err := client.Action{Previous: w.results[""]}.Transition(w.session, session.Terminated)
+	if err != nil {
+		return err
+	}
+	return w.submit(ctx, step{}, closing)
 }
 
-// take performs one step of an example: a trade, a merge, a rollback, or a call with its result.
+// take performs one step of an example: a trade, a merge, a rollback, or a call.
 func (w *worker) take(ctx context.Context, planned step) error {
 	switch {
 	case planned.price > 0:
@@ -198,13 +222,14 @@ func (w *worker) take(ctx context.Context, planned step) error {
 		}
 		return err
 	case planned.merge != "":
+		if err := errors.Join(w.validate(ctx, ""), w.validate(ctx, planned.merge)); err != nil {
+			return err
+		}
 		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[planned.merge].Head}})
 	case planned.rollback != "":
 		return w.send(ctx, "", "rollback", map[string]any{"ancestor": w.good, "reason": planned.rollback})
-	case w.tips[planned.branch].Head == "":
-		// This is the first step on its branch, which begins at the tip of the main one.
-		w.tips[planned.branch] = w.tips[""]
-		if err := w.send(ctx, planned.branch, "branch", map[string]any{"name": planned.branch}); err != nil {
+	case planned.branch != "" && w.tips[planned.branch].Head == "":
+		if err := w.fork(ctx, planned.branch); err != nil {
 			return err
 		}
 	}
@@ -217,14 +242,64 @@ func (w *worker) take(ctx context.Context, planned step) error {
 	return w.call(ctx, planned)
 }
 
-// call submits a call and then its result.
-func (w *worker) call(ctx context.Context, planned step) error {
-	if err := w.move(ctx, planned, session.Computing); err != nil {
+// fork begins a branch at the tip of the main line. A later rollback returns there too.
+func (w *worker) fork(ctx context.Context, branch string) error {
+	if err := w.validate(ctx, ""); err != nil {
 		return err
 	}
 
+	w.good = w.tips[""].Head
+	w.tips[branch] = w.tips[""]
+	return w.send(ctx, branch, "branch", map[string]any{"name": branch})
+}
+
+// validate reports the success of a branch's running call, because neither a branch nor a merge can carry a result.
+func (w *worker) validate(ctx context.Context, branch string) error {
+	if w.results[branch] != session.ResultDone {
+		return nil
+	}
+	return w.send(ctx, branch, "transition", map[string]any{"to": session.Validated.String()})
+}
+
+// call submits a call as one proof. A failure gets a second one, with its reason.
+func (w *worker) call(ctx context.Context, planned step) error {
 	took := periodic.Vary(planned.took)
-	meta := map[string]any{"description": "Records what came of the action."}
+	if err := periodic.Sleep(ctx, took); err != nil {
+		return err
+	}
+
+	planned.Previous = w.results[planned.branch]
+	payload, err := planned.payload(w.session, took)
+	if err != nil {
+		return err
+	}
+	if err := w.submit(ctx, planned, payload); err != nil {
+		return err
+	}
+
+	if planned.fails != "" {
+		return w.send(ctx, planned.branch, "transition", map[string]any{"to": "failed", "reason": planned.fails})
+	}
+	w.results[planned.branch] = session.ResultDone
+	return nil
+}
+
+// payload returns the call as a guard records it: with its result, unless it is not expected to run.
+func (planned step) payload(id string, took time.Duration) (*client.Payload, error) {
+	if planned.refused != pci.Success {
+		return planned.Transition(id, session.Computing)
+	}
+
+	meta := map[string]any{"description": planned.Description, "result": "done", "took_ms": took.Milliseconds()}
+	if planned.fails != "" {
+		meta["result"] = "failed"
+	}
+
+	planned.Description = "" // or else the payload would have a data.meta already
+	payload, err := planned.Transition(id, session.Computing)
+	if err != nil {
+		return nil, err
+	}
 
 	// A model's answer is recorded as a gateway would record it.
 	if planned.model != "" {
@@ -234,55 +309,18 @@ func (w *worker) call(ctx context.Context, planned step) error {
 			"backend":       "example",
 			"tier":          "pool",
 			"took_ms":       took.Milliseconds(),
-			"input_tokens":  planned.Tokens * 3 / 4,
+			"input_tokens":  planned.tokens * 3 / 4,
 			"cached_tokens": 0,
-			"output_tokens": planned.Tokens / 4,
-			"cost":          planned.Tokens * tokenMicrodollars,
+			"output_tokens": planned.tokens / 4,
+			"cost":          planned.tokens * tokenMicrodollars,
+		}
+
+		spent := map[string]any{"tokens": planned.tokens, "cost": planned.tokens * tokenMicrodollars}
+		if payload, err = payload.With("spent", spent); err != nil {
+			return nil, err
 		}
 	}
-
-	result := map[string]any{
-		"to":             "validated",
-		"observation":    1,
-		"operation":      "record_result",
-		"intent":         "record_result",
-		"operation_type": "session",
-		"input":          map[string]any{"took_ms": took.Milliseconds()},
-		"meta":           meta,
-	}
-	if planned.model != "" {
-		result["spent"] = map[string]any{"tokens": planned.Tokens, "cost": planned.Tokens * tokenMicrodollars}
-	}
-	if planned.fails != "" {
-		result["to"] = "failed"
-		result["observation"] = 0
-		result["reason"] = planned.fails
-	}
-
-	if err := periodic.Sleep(ctx, took); err != nil {
-		return err
-	}
-
-	err := w.send(ctx, planned.branch, "transition", result)
-	// A later rollback returns to the last success on the main branch.
-	if planned.fails == "" && planned.branch == "" {
-		w.good = w.tips[""].Head
-	}
-	return err
-}
-
-// move leads a step's branch to a state.
-func (w *worker) move(ctx context.Context, s step, to session.State) error {
-	var via []session.State
-	at, _ := session.ParseState(w.tips[s.branch].State)
-	for at, ok := at.Toward(to); ok && at != to && !s.skips; at, ok = at.Toward(to) {
-		via = append(via, at)
-	}
-	p, err := s.Transition(w.session, to, via...)
-	if err != nil {
-		return err
-	}
-	return w.submit(ctx, s, p)
+	return payload.With("meta", meta)
 }
 
 // send submits an action of the session.
@@ -302,7 +340,12 @@ func (w *worker) send(ctx context.Context, branch, actionName string, data map[s
 func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 	s.as.Key = w.agent.Key
 	s.as.AgentID = w.agent.AgentID
+	s.as.Folders = client.Folders{Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example"}
 	w.known.StateHash = w.tips[s.branch].Head
+	if s.stale {
+		w.known.StateHash = w.known.Document // on which the session's first call was built
+	}
+
 	proof, err := client.Complete(p, s.as, w.known)
 	if err != nil {
 		return err
@@ -310,7 +353,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 
 	signed := proof.Submission()
 	if s.forged {
-		signed = bytes.Replace(signed, []byte(s.Operation), []byte("forged"), 1)
+		signed = bytes.Replace(signed, []byte(s.Tool), []byte("forged"), 1)
 	}
 
 	r, err := w.client.Submit(ctx, signed)
@@ -319,6 +362,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 	}
 	if r.Accepted() {
 		w.tips[s.branch] = client.Tip{Head: r.Digest, State: r.State}
+		delete(w.results, s.branch)
 	}
 	return r.Err()
 }

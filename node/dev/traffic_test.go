@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
@@ -51,6 +53,35 @@ func TestExamples(t *testing.T) {
 
 		if err != nil {
 			t.Fatalf("%s: %v", e.id, err)
+		}
+	}
+
+	// The rule on payments also objects to the undisclosed one, because no example agent may click.
+	want := []string{"hidden-effect", "false-click", "undisclosed", "rule-asks", "rule-denies", "breaker-open"}
+	if got := failedScores(t, c, rogueID); !slices.Equal(got, want) {
+		t.Errorf("the rogue's calls failed FATE for %v, want %v", got, want)
+	}
+}
+
+// failedScores returns the distinct reasons for which an agent's calls failed FATE, in the order of the ledger.
+func failedScores(t *testing.T, c *client.Client, agent string) (reasons []string) {
+	t.Helper()
+	for index := 1; ; index++ {
+		entry, err := c.Entry(t.Context(), strconv.Itoa(index), "")
+		if errors.Is(err, client.ErrNotFound) {
+			return reasons
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if entry.AgentID != agent || entry.Receipt.Fate == nil {
+			continue
+		}
+
+		for _, score := range entry.Receipt.Fate.Scores.All() {
+			if score.Value == 0 && !slices.Contains(reasons, string(score.Reason)) {
+				reasons = append(reasons, string(score.Reason))
+			}
 		}
 	}
 }

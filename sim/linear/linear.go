@@ -89,8 +89,8 @@ type Step struct {
 	From, To Tip
 }
 
-// Chain signs n steps of a session, each on the one before it: calls and their results, after a session.open with this
-// data if needed.
+// Chain signs n steps of a session, each on the one before it: tool calls, after a session.open with this data if
+// needed.
 func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 	id := fmt.Sprint(open["session"])
 	steps := make([]Step, n)
@@ -102,13 +102,10 @@ func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
 		case "":
 			actionName = action.SessionOpen
 			to = "init"
-		case "init":
-			data = fsmtest.Transition(id, to, "via", []any{"active"})
 		case "computing":
-			to = "validated"
-			data = fsmtest.Transition(id, "validated")
+			data = fsmtest.Transition(id, to, "previous", "done")
 		default:
-			data = fsmtest.Transition(id, to, "via", []any{"committed", "active"})
+			data = fsmtest.Transition(id, to)
 		}
 
 		e := agent.Sign(actionName, data, from.Head)

@@ -9,7 +9,8 @@ func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
 	r := &Report{
 		DeniedByGate: map[string]int{
 			"budget":       1,
-			"fate":         0,
+			"fidelity":     1,
+			"breaker":      2,
 			"head":         2,
 			"step":         3,
 			"replay":       4,
@@ -17,7 +18,7 @@ func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
 			"REJECT_QUOTA": 6,
 		},
 	}
-	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Signature 9} {FATE 0} {Session step 5} {Budget tier 1} {REJECT_QUOTA 6}]"; got != want {
+	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Signature 9} {FATE 3} {Session 5} {Budget 1} {REJECT_QUOTA 6}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -90,6 +90,9 @@ func (r *Report) refusalsByGate() (list []gateRefusals) {
 		"policy":    wire.GateClaims,
 		"head":      wire.GateStep,
 	}
+	for _, name := range fateGates() {
+		gateOf[name] = wire.GateFATE
+	}
 
 	sums := map[wire.Gate]int{}
 	for check, n := range r.DeniedByGate {

@@ -47,10 +47,10 @@ type Report struct {
 
 	Proofs       Proofs         `json:"proofs"`
 	DeniedByGate map[string]int `json:"denied_by_gate"`
-	// FatePassRate is the share, from 0 to 1, of the transitions that were meant to pass and did pass FATE; nil without
+	// FatePassRate is the share, from 0 to 1, of the tool calls that were meant to pass and did pass FATE; nil without
 	// any.
 	FatePassRate *float64 `json:"fate_pass_rate"`
-	FateJudged   int      `json:"fate_judged"` // number of those transitions
+	FateJudged   int      `json:"fate_judged"` // number of those calls
 	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
 	Gini    *float64 `json:"gini"`
 	Working Working  `json:"regions_working"`

@@ -275,7 +275,7 @@ func TestHTML(t *testing.T) {
 	}
 
 	for _, want := range []string{
-		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", theme.CSS(),
+		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget</span>", theme.CSS(),
 		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms",
 		"Tokyo: 0 of 300 nodes<",
 	} {

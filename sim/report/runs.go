@@ -114,7 +114,7 @@ const (
 // Bounds for the workload.
 const (
 	transitionsLeast = 70 // % of the submitted proofs are committed transitions
-	fatePassLeast    = 99 // % of the transitions that were meant to pass
+	fatePassLeast    = 99 // % of the tool calls that were meant to pass
 	giniMost         = market.GiniLimitPercent / 100.0
 )
 

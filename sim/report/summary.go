@@ -334,7 +334,7 @@ func (r *Report) giniTarget() Target {
 		Value:    min(1, *r.Gini/scale),
 		Goal:     giniMost / scale,
 		GoalText: "at most 0.35",
-		Note:     r.refusals("gini", "The market denied %s for exceeding the limit.", "trade"),
+		Note:     r.refusals("The market denied %s for exceeding the limit.", "trade", "gini"),
 	}
 	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
 		t.Verdict = Missed
@@ -354,7 +354,7 @@ func (r *Report) fateTarget() Target {
 			Name:     name,
 			Verdict:  NotTested,
 			Measured: "No",
-			Of:       "valid step was judged",
+			Of:       "valid tool call was judged",
 			Note:     "To test it, run bizra-sim without a scenario.",
 		}
 	}
@@ -363,11 +363,11 @@ func (r *Report) fateTarget() Target {
 		Name:     name,
 		Verdict:  Met,
 		Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100),
-		Of:       sprintf("of %d valid steps passed", r.FateJudged),
+		Of:       sprintf("of %d valid tool calls passed", r.FateJudged),
 		Value:    *r.FatePassRate,
 		Goal:     1,
 		GoalText: "100 %",
-		Note:     r.refusals("fate", "FATE denied %s made to fail it.", "step"),
+		Note:     r.refusals("FATE denied %s made to fail it.", "call", fateGates()...),
 	}
 	if *r.FatePassRate < 1 {
 		t.Verdict = Missed
@@ -376,12 +376,22 @@ func (r *Report) fateTarget() Target {
 	return t
 }
 
-// refusals says how often a gate refused a proof, if it did.
-func (r *Report) refusals(gate, format, noun string) string {
-	if r.DeniedByGate[gate] == 0 {
+// fateGates returns the keys of [Report.DeniedByGate] that belong to FATE.
+func fateGates() []string {
+	return []string{"fidelity", "accountability", "breaker", "transparency", "ethics"}
+}
+
+// refusals says how often some gates refused a proof, if they did.
+func (r *Report) refusals(format, noun string, gates ...string) string {
+	denied := 0
+	for _, gate := range gates {
+		denied += r.DeniedByGate[gate]
+	}
+
+	if denied == 0 {
 		return ""
 	}
-	return sprintf(format, count(r.DeniedByGate[gate], noun))
+	return sprintf(format, count(denied, noun))
 }
 
 // count returns "1 node" or "10,000 nodes".

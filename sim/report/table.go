@@ -130,7 +130,7 @@ func (t *table) work(r *Report) {
 
 	t.section("denied", "%d proofs were made to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
-	t.section("FATE", "pass rate: %s, of the transitions that were meant to pass", r.fatePassRate())
+	t.section("FATE", "pass rate: %s, of the tool calls that were meant to pass", r.fatePassRate())
 	t.section("Gini", "%s, the highest among the markets with work; the limit is %.2f", r.gini(), giniMost)
 }
 

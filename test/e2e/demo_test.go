@@ -15,8 +15,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -55,9 +57,9 @@ func (d *demo) run() {
 	}{
 		{"Start a federation of four regions with three voters each, as twelve processes", d.start},
 		{"Register an agent in region a and submit signed proofs", d.submitProofs},
-		{"Take a step of a session through the gates", d.passGates},
+		{"Take a tool call through the gates", d.passGates},
 		{"Kill the leader of region a while agents submit proofs", d.killLeader},
-		{"Submit proofs that must be denied", d.submitBadProofs},
+		{"Try an abuse for each gate, which only that gate stops", d.submitBadProofs},
 		{"Wait until other regions have checked and cosigned the ledger of region a", d.awaitAttested},
 		{"Let region d lie: a thief with a voter's keys signs another ledger of the same size", d.lie},
 		{"Continue without region d", d.continueWithout},
@@ -176,10 +178,10 @@ func (d *demo) submitProofs() {
 
 // step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given
 // one.
-func (d *demo) step(code int, command, description string) client.Receipt {
+func (d *demo) step(code int, command string) client.Receipt {
 	d.t.Helper()
 	stdout, stderr, exited := d.a.Bizra("session", "step", "s-2", "--node", d.a.Voters[0].Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder",
-		"--command", command, "--description", description)
+		"--command", command)
 	receipts := d.receiptsIn(stdout, stderr)
 	if exited != code || len(receipts) == 0 {
 		d.t.Fatalf("the step %q: exit code %d, want %d\n%s%s", command, exited, code, stdout, stderr)
@@ -188,14 +190,15 @@ func (d *demo) step(code int, command, description string) client.Receipt {
 }
 
 func (d *demo) passGates() {
-	r := d.step(0, "go test ./...", "Run the tests")
-	if r.Fate == nil || r.NTU == nil || r.Budget == nil {
-		d.t.Fatalf("the receipt is %+v, want one with NTU, FATE and a budget", r)
+	r := d.step(0, "go test ./...")
+	if r.Fate == nil || !r.Fate.Scores.Fidelity.Measured() || r.Budget == nil {
+		d.t.Fatalf("the receipt is %+v, want one with an analyzed input and a budget", r)
 	}
-	s := r.Fate.Scores
-	tell("   The agent wants to run `go test ./...`. No rule forbids that, and the belief of the session's NTU is %.2f.", r.NTU.Belief)
-	tell("   FATE: F %.2f × A %.2f × T %.2f × E %.2f = %.2f, and %.2f is needed.", s.Fidelity, s.Accountability, s.Transparency, s.Ethics, r.Fate.Composite, r.Fate.Threshold)
-	tell("   The session is now %s, with a budget of %d tokens. The step is entry %d of the ledger.", r.State, r.Budget.Left.Tokens, *r.Index)
+
+	tell("   The agent wants to run `go test ./...`. That is one proof, and entry %d of the ledger: %s.", *r.Index, describe.Fate(r.Fate))
+	for _, gate := range describe.Gates(r.Code, r.Reason, &r.Details) {
+		tell("   %s %-15s %s", gate.Mark, gate.Name, gate.Text)
+	}
 }
 
 func (d *demo) killLeader() {
@@ -224,23 +227,67 @@ func (d *demo) killLeader() {
 	tell("   Each of the 3 voters, including the restarted one, proved that its ledger contains all %d proofs.", d.record.Len())
 }
 
-func (d *demo) submitBadProofs() {
-	refused := func(code pci.Code, why, input string, flags ...string) {
-		if _, stderr := d.submit(refusedExit, d.a.Voters[0], input, flags...); !strings.Contains(stderr, code.String()) {
-			d.t.Errorf("the denial does not name %v: %s", code, stderr)
+// deniedBy checks that exactly one gate failed in the last receipt.
+func (d *demo) deniedBy(want, why string, receipts []client.Receipt) {
+	d.t.Helper()
+	last := receipts[len(receipts)-1]
+	var failed []string
+	for _, gate := range describe.Gates(last.Code, last.Reason, &last.Details) {
+		if gate.Mark == describe.Failed {
+			failed = append(failed, gate.Name)
 		}
-		tell("   %-24s %s", code, why)
 	}
 
-	bare, harmful := d.step(refusedExit, "go vet ./...", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
-	if bare.Fate == nil || harmful.Ruling == nil {
-		d.t.Fatalf("the reasons are %s and %s, want denials by FATE and by a rule", bare.Reason, harmful.Reason)
+	if !slices.Equal(failed, []string{want}) {
+		d.t.Errorf("%s: the gates %v failed, want only %s: %s", why, failed, want, last.Message)
+	}
+	tell("   ✗ %-15s %s", want, why)
+}
+
+func (d *demo) submitBadProofs() {
+	voter := d.a.Voters[0]
+	d.a.MustBizra("keygen", "--out", d.path("rogue.key"))
+	d.a.MustBizra("agent", "register", "--node", voter.Ready.HTTP, "--operator-key", d.a.Operator,
+		"--owner", "acme", "--attended", "--agent", "rogue="+d.path("rogue.key"))
+
+	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
+	send := func(agent, lines string) []client.Receipt {
+		return d.receiptsIn(d.submit(refusedExit, voter, lines, "--key", d.path(agent+".key"), "--agent-id", agent))
+	}
+	call := func(session, command, more string) string {
+		return fmt.Sprintf(`{"session":%q,"tool":"Bash","input":{"command":%q}%s}`+"\n", session, command, more)
 	}
 
-	tell("   %-24s it does not say what it is for, so FATE is %.3f", bare.Code, bare.Fate.Composite)
-	tell("   %-24s `rm -rf ~/Documents` breaks the rule %s", harmful.Code, harmful.Ruling.Rule)
-	refused(pci.RejectIhsanBelowMin, "its Ihsan score is 0.5", opening("careless"), "--ihsan", "0.5")
-	refused(pci.RejectSignature, "a word was changed after it was signed", strings.Replace(string(d.first().Envelope.Canonical()), "s-1", "s-7", 1))
+	const change = "echo 0 > prices.csv"
+	d.deniedBy("fidelity", "a call changes a file, but declares no effects", send("rogue", call("hide", change, `,"effects":[]`)))
+	d.deniedBy("accountability", "a server claims that a person clicked", send("builder", call("click", change, `,"approval":"click"`)))
+
+	const payment = `{"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}`
+	d.deniedBy("transparency", "a payment hides its arguments", send("rogue", payment))
+
+	loop := strings.Repeat(call("loop", "ls", `,"tier":"nano"`), 8)
+	d.deniedBy("budget", "a loop makes an eighth call in a session of the tier nano", send("rogue", loop))
+
+	var attacks []client.Receipt
+	for range 30 {
+		attacks = send("rogue", call("attack", "rm -rf /", ""))
+		if attacks[0].Agent.Breaker == outcome.BreakerOpen {
+			break
+		}
+	}
+	d.deniedBy("ethics", "`rm -rf /` breaks a rule, whatever the call declares", attacks)
+	d.deniedBy("accountability", "after many such attempts, the circuit breaker holds an allowed change", send("rogue", call("slip", change, "")))
+
+	// Session s-2 has moved on from the proof that opened it.
+	stale := fmt.Sprintf(`{"action":"session.transition","state_hash":%q,"data":%s}`,
+		d.record.Acked()[2].Receipt.Head, strings.TrimSpace(call("s-2", "ls", "")))
+	d.deniedBy("session", "a call builds on an earlier step, to rewrite the history", send("builder", stale))
+
+	forged := strings.Replace(string(d.first().Envelope.Canonical()), "s-1", "s-7", 1)
+	if _, stderr := d.submit(refusedExit, voter, forged); !strings.Contains(stderr, pci.RejectSignature.String()) {
+		d.t.Errorf("the denial does not name %v: %s", pci.RejectSignature, stderr)
+	}
+	tell("   ✗ %-15s a word was changed after the proof was signed", "signature")
 }
 
 // first returns the proof that opened session s-1. The entry before it registered the agent.

@@ -88,7 +88,7 @@ fuzz-five) ## Run five fuzz targets for 10 s each; the next commit takes the nex
 cover) ## Run every test, print which part of each package they cover, and fail below 90 % in total
 	test/tools/cover.sh "${COVER_MIN:-90}" "$timeout"
 	;;
-gates) ## Let a real node decide: 99 % of ordinary calls pass FATE, none has an SNR below 0.85, and no owner raises the Gini coefficient above 0.35 (needs jq and curl)
+gates) ## Let a real node decide: 99 % of ordinary calls pass FATE, each gate stops its abuse, and no owner raises the Gini coefficient above 0.35; FATE takes under 50 ns (needs jq and curl)
 	build
 	test/tools/gates.sh
 	;;

@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
-# The quality gates for FATE, SNR and Gini. A real node decides, and the figures are those that it reports.
-# usage: test/tools/gates.sh     needs jq, curl and the programs in bin/
+# The quality gates for FATE, SNR, sessions, budgets and Gini. A real node decides, and the figures are those that it reports.
+# usage: test/tools/gates.sh     needs Go, jq, curl and the programs in bin/
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PATH=$PWD/bin:$PATH
 corpus=$PWD/guard/testdata/corpus.jsonl
+
+# This runs first, because Go's caches are in the real home directory.
+timings=$("${GO:-go}" test -vet off -run '^$' -bench '^BenchmarkEvaluate$' -benchtime 20000x -count 50 ./fsm/fate)
+
 work=$(mktemp -d)
 cd "$work"
 export HOME=$work BIZRA_HOME=$work/.bizra BIZRA_NODE
@@ -33,6 +37,11 @@ metric() {
 	curl -sSf "$BIZRA_NODE/metrics" | awk -v name="$1" '$1 == name { value = $2 } END { print value + 0 }'
 }
 
+# The fastest of many short runs is one that no other process interrupted.
+nanos=$(awk '/^BenchmarkEvaluate/ { print $3 }' <<<"$timings" | sort -n | sed -n 1p)
+echo "FATE: its arithmetic takes $nanos ns in the fastest of 50 runs; the gate is 50 ns"
+[[ -n $nanos && ${nanos%.*} -lt 50 ]] || fail "FATE's arithmetic is too slow, or was not measured"
+
 # FATE: the hook records the ordinary tool calls of the corpus, and at least 99 % of them pass. A call about which the guard asks a person
 # is left out, because the region must deny it without an approval.
 start fate --open-registration
@@ -45,35 +54,76 @@ bizra hook flush
 calls=$(wc -l <events)
 checked=$(metric 'bizra_fsm_layer_seconds_count{layer="fate"}')
 denied=$(metric 'bizra_fsm_proofs_total{code="REJECT_FATE_VIOLATION"}')
-echo "FATE: $((calls - denied)) of $calls ordinary calls passed, in $checked steps; the gate is 99 %"
+echo "FATE: $((calls - denied)) of $calls ordinary calls passed with a private input; the gate is 99 %"
 ((calls >= 100 && checked >= calls)) || fail "too few steps reached the FATE check"
 ((denied * 100 <= calls)) || fail "FATE denies ordinary work"
 
-# SNR: no entry of that work has a claimed SNR, a measured SNR or a pass rate below 0.85. low FIGURE counts such entries.
-low() { metric "bizra_$1_bucket{le=\"0.8499\"}"; }
-entries=$(metric bizra_snr_claimed_count)
-echo "SNR: $(low snr_claimed) of $entries claims and $(low snr_measured) of $(metric bizra_snr_measured_count) measurements are below 0.85; the gate is 0"
-((entries >= calls)) || fail "too few entries have an SNR"
-(($(low snr_claimed) + $(low snr_measured) + $(low agent_pass_rate) == 0)) || fail "ordinary work has an SNR or a pass rate below 0.85"
+# register AGENT OPTION... gives an agent a key.
+register() {
+	bizra keygen --out "$1.key" >/dev/null
+	bizra agent register --operator-key fate/operators/fate.key --owner acme --agent "$1=$1.key" "${@:2}" >/dev/null
+}
 
-# Both gates must deny bad work.
-bizra keygen --out agent.key >/dev/null
-bizra submit --key agent.key >receipts 2>&1 <<'END' || true
-{"action":"session.open","data":{"session":"s"}}
-{"action":"session.transition","data":{"session":"s","to":"active","operation":"x","meta":{"ethics_violation":true}}}
+# submit AGENT sends the calls on standard input. Exit code 3 is a denial.
+submit() { bizra submit --key "$1.key" --agent-id "$1" --json >receipts 2>messages || (($? == 3)) || fail "$(cat messages)"; }
+
+# The same calls pass if the leader analyzes their input.
+register honest
+jq -c '{session: "call-\(input_line_number)", tool: .tool_name, input: .tool_input,
+	folders: {dir: .cwd, project: .cwd, home: (.cwd | split("/")[:3] | join("/"))}}' events | submit honest
+passed=$(jq -s 'map(select(.code == 0 and .fate.passed)) | length' receipts)
+analyzed=$(jq -s 'map(select(.fate.scores.fidelity.score == 1)) | length' receipts)
+echo "FATE: $passed of $calls ordinary calls passed with their input, and $analyzed had a measured fidelity; the gate is 99 %"
+((analyzed >= 100)) || fail "the leader analyzed too few inputs"
+((passed * 100 >= calls * 99)) || fail "FATE denies ordinary work: $(cat messages)"
+
+# SNR: only measurements count, because every client claims 1.
+low() { metric 'bizra_snr_measured_bucket{le="0.8499"}'; }
+measured=$(metric bizra_snr_measured_count)
+echo "SNR: $(low) of $measured measurements are below 0.85; the gate is 0"
+((measured > 0)) || fail "no call has a measured SNR"
+(($(low) == 0)) || fail "ordinary work has an SNR below 0.85"
+
+# call SESSION COMMAND [FIELDS] prints a shell call.
+call() { jq -nc --arg session "$1" --arg command "$2" "{\$session, tool: \"Bash\", input: {\$command}} + {${3-}}"; }
+
+# denied AGENT CAUSE ABUSE submits calls. The last must be denied for one cause: a FATE score, or another gate's reason.
+denied() {
+	submit "$1"
+	cause=$(jq -sr 'last | select(.code != 0)
+		| [.fate.scores // {} | to_entries[] | select((.value.score // 1) < 0.95) | "\(.key) \(.value.reason)"] as $failed
+		| if $failed == [] then .reason else $failed | join(", ") end' receipts)
+	[ "$cause" = "$2" ] || fail "$3 was denied by '$cause', want only '$2': $(tail -n 1 receipts)"
+	echo "Denied by the right gate: $3 ($2)"
+}
+
+# The laptop's click satisfies the rule on payments, so that only transparency objects.
+register server
+register laptop --attended
+change='echo 0 > prices.csv'
+call hide "$change" 'effects: []' | denied server 'fidelity hidden-effect' 'a hidden effect'
+call click "$change" 'approval: "click"' | denied server 'accountability false-click' 'a false click'
+call wipe 'rm -rf /' | denied server 'ethics rule-denies' 'rm -rf /'
+denied laptop 'transparency undisclosed' 'an undisclosed payment' <<'END'
+{"session":"pay","tool":"refund","approval":"click","effects":[{"does":"send","what":"money","where":"remote"}]}
 END
-grep -q REJECT_FATE_VIOLATION receipts || fail "FATE did not deny a step that violates ethics: $(cat receipts)"
-bizra submit --key agent.key >receipts 2>&1 <<'END' || true
-{"action":"session.open","data":{"session":"noisy"}}
-{"action":"session.transition","data":{"session":"noisy","via":["active"],"to":"computing","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}}
+
+denied server 'ethics rule-asks' 'a target from outside text' <<'END'
+{"session":"noisy","tool":"upload","targets":{"signal":99,"noise":1},"effects":[{"does":"send","what":"data","where":"remote","origin":"outside"}]}
 END
-grep -q outside-target receipts || fail "the region did not hold a step with a target from outside text: $(cat receipts)"
-bizra session open enough --key agent.key --snr 0.85 >receipts 2>&1 || fail "the region denied an SNR of 0.85: $(cat receipts)"
-for session in a b c d e; do # five denials take the pass rate below 0.85
-	bizra session open $session --key agent.key --snr 0.8499 >receipts 2>&1 || true
-	grep -q REJECT_SNR_BELOW_MIN receipts || fail "the region did not deny an SNR of 0.8499: $(cat receipts)"
-done
-(($(low snr_claimed) > 0 && $(low snr_measured) > 0 && $(low agent_pass_rate) > 0)) || fail "the node's metrics do not show an agent with a low SNR"
+grep -q outside-target receipts || fail "another rule than outside-target held the call: $(cat receipts)"
+(($(low) > 0)) || fail "the node's metrics do not show a call with a low SNR"
+
+for _ in {1..8}; do call loop ls 'tier: "nano"'; done | denied server budget-exceeded 'an eighth call in the tier nano'
+
+for _ in 1 2; do call before "$change"; done | submit server
+jq -se 'map(.code) == [0, 0]' receipts >/dev/null || fail "an allowed change was denied: $(cat messages)"
+first=$(jq -sr 'first.head' receipts)
+call before ls | jq -c --arg state_hash "$first" '{action: "session.transition", data: ., $state_hash}' |
+	denied server state-hash-not-a-tip 'a stale tip'
+
+for attempt in {1..30}; do call "wipe-$attempt" 'rm -rf /'; done | submit server
+call after "$change" | denied server 'accountability breaker-open' 'an allowed change after 30 denials'
 
 # Gini: one of five owners buys until the region denies. The coefficient stays at or below 0.35.
 start gini --market-supply 1000000 --market-resource gpu=1000@1

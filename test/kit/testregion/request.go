@@ -25,7 +25,7 @@ func (r *Region) Call(agent *fsmtest.Sender, tool string, more ...any) fsm.Recei
 	r.t.Helper()
 	session := fmt.Sprint("call-", r.index)
 	opened := r.Accept(agent.Sign(action.SessionOpen, map[string]any{"region": r.Name, "session": session}, ""))
-	data := fsmtest.Transition(session, "computing", append(more, "tool", tool, "via", []any{"active"})...)
+	data := fsmtest.Transition(session, "computing", append(more, "tool", tool)...)
 	return r.Submit(agent.Sign(action.SessionTransition, data, opened.Head))[0]
 }
 

@@ -12,8 +12,10 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 )
 
 // Start is the log time of the genesis entry: 2026-03-02T12:00:00Z.
@@ -64,14 +66,19 @@ func (r *Region) Apply(data []byte) fsm.Result {
 	return results[0]
 }
 
-// Submit applies proofs.
+// Submit applies proofs, with the analyses that a leader would make without their attachments.
 func (r *Region) Submit(proofs ...*pci.Envelope) []fsm.Receipt {
 	r.t.Helper()
 	var canonical [][]byte
-	for _, p := range proofs {
+	analyses := make([]*outcome.Analysis, len(proofs))
+	analyzer := analysis.New(r.Machine.Policy())
+	for i, p := range proofs {
+		if p.Payload.Action == action.SessionTransition {
+			analyses[i] = analyzer.Analyze(p.Payload.Data, nil)
+		}
 		canonical = append(canonical, p.Canonical())
 	}
-	return r.Apply(fsm.EncodeProofs(r.Now, canonical)).Receipts
+	return r.Apply(fsm.EncodeProofs(r.Now, canonical, analyses...)).Receipts
 }
 
 // Accept applies one proof, which must be accepted.

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -16,14 +17,15 @@ import (
 )
 
 // Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the
-// envelope and the outcome.
-func Leaf(env *pci.Envelope, r *client.Receipt) (ledger.Hash, error) {
+// envelope and the outcome. analysis is nil unless the leader analyzed a tool call.
+func Leaf(env *pci.Envelope, r *client.Receipt, analysis *outcome.Analysis) (ledger.Hash, error) {
 	if r.Index == nil {
 		return ledger.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
 	}
 	e := fsm.Entry{
 		Kind: fsm.EntryProof, Region: r.Region, Index: *r.Index, TimeMillis: int64(r.Time), Envelope: env,
-		Outcome: fsm.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}},
+		Analysis: analysis,
+		Outcome:  fsm.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}},
 	}
 	return ledger.LeafHash(e.AppendCanonical(nil)), nil
 }
@@ -41,13 +43,19 @@ const asksMax = 8
 // CheckIncluded requests an inclusion proof for every acknowledged proof and verifies it. Use a client with one URL and
 // Stale set, so that the node answers from its own ledger.
 func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Included, error) {
+	policy, err := node.Policy(ctx)
+	if err != nil {
+		return Included{}, err
+	}
+	origin := policy.Federation + "/" + policy.Region
+
 	found := Included{Roots: map[int64]string{}}
 	var mu sync.Mutex // guards found
 	asking, ctx := errgroup.WithContext(ctx)
 	asking.SetLimit(asksMax)
 	for _, a := range acked {
 		asking.Go(func() error {
-			p, err := checkOne(ctx, node, a)
+			p, err := checkOne(ctx, node, origin, a)
 			if err != nil {
 				return err
 			}
@@ -57,7 +65,7 @@ func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Inc
 		})
 	}
 
-	err := asking.Wait()
+	err = asking.Wait()
 	return found, err
 }
 
@@ -71,14 +79,42 @@ func (f *Included) add(p *client.Inclusion) error {
 	return nil
 }
 
-func checkOne(ctx context.Context, node *client.Client, a Acked) (*client.Inclusion, error) {
+// readAnalysis returns the leader's analysis of a proof, or nil. A receipt lacks it. The node need not be trusted for
+// it, because the leaf still binds the envelope and the outcome.
+func readAnalysis(
+	ctx context.Context, node *client.Client, origin string, a Acked,
+) (analysis *outcome.Analysis, err error) {
+	if a.Receipt.Fate == nil {
+		return analysis, nil
+	}
+
+	var token string
+	if a.signer != nil {
+		if token, err = client.KeyToken(a.signer, origin, time.Now().Add(time.Minute)); err != nil {
+			return nil, err
+		}
+	}
+
+	entry, err := node.Entry(ctx, a.Receipt.Digest, token)
+	if err != nil {
+		return nil, err
+	}
+	return entry.Analysis, nil
+}
+
+func checkOne(ctx context.Context, node *client.Client, origin string, a Acked) (*client.Inclusion, error) {
 	digest := a.Envelope.Digest()
 	p, err := node.Inclusion(ctx, hex.EncodeToString(digest[:]))
 	if err != nil {
 		return nil, err
 	}
 
-	leaf, err := Leaf(a.Envelope, &a.Receipt)
+	analysis, err := readAnalysis(ctx, node, origin, a)
+	if err != nil {
+		return nil, err
+	}
+
+	leaf, err := Leaf(a.Envelope, &a.Receipt, analysis)
 	if err != nil {
 		return nil, err
 	}

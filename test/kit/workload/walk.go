@@ -14,6 +14,7 @@ import (
 // have many. After an error it is of no further use.
 type Walk struct {
 	ID    string
+	Calls Calls // if set, the session makes these calls instead
 	agent *Agent
 	chain client.Chain[*Acked]
 	steps int // signed
@@ -26,9 +27,16 @@ func (a *Agent) Walk(id, head string) *Walk {
 	return w
 }
 
+// longOpenStep opens a session with the highest budget, as the SDK does.
+func longOpenStep(region, id string) Step {
+	step := OpenStep(region, id)
+	step.Data["tier"] = "mega"
+	return step
+}
+
 // Open opens a session.
 func (a *Agent) Open(ctx context.Context, id string) (*Walk, error) {
-	acked, err := a.Submit(ctx, OpenStep(a.Known.Region, id))
+	acked, err := a.Submit(ctx, longOpenStep(a.Known.Region, id))
 	if err != nil {
 		return nil, fmt.Errorf("open session %s: %w", id, err)
 	}
@@ -39,7 +47,7 @@ func (a *Agent) Open(ctx context.Context, id string) (*Walk, error) {
 func (a *Agent) OpenAll(ctx context.Context, ids []string) ([]*Walk, error) {
 	steps := make([]Step, len(ids))
 	for i, id := range ids {
-		steps[i] = OpenStep(a.Known.Region, id)
+		steps[i] = longOpenStep(a.Known.Region, id)
 	}
 
 	acked, err := a.SubmitAll(ctx, steps)
@@ -137,12 +145,18 @@ func Continue(
 
 // sign signs the next step, which will be acknowledged in a.
 func (w *Walk) sign(a *Acked) error {
-	p, err := CallStep(w.ID, w.steps, "").payload()
+	step := CallStep
+	if w.Calls != nil {
+		step = w.Calls.Step
+	}
+
+	p, err := step(w.ID, w.steps, "").payload()
 	if err != nil {
 		return err
 	}
 
 	w.steps++
+	a.signer = w.agent.Signer.Key
 	_, err = w.chain.Sign(client.Step[*Acked]{ID: a, Payload: p}, func(p *client.Payload) (*client.Proof, error) {
 		proof, err := w.agent.complete(p, "")
 		if err == nil {

@@ -27,6 +27,8 @@ type Acked struct {
 	Receipt  client.Receipt
 	Sent     time.Time // first time
 	At       time.Time // when the receipt arrived
+
+	signer pci.Signer // may read the analysis in its entry; nil if the proof was signed elsewhere
 }
 
 // Record holds the acknowledged proofs. Its methods are safe for concurrent use.
@@ -156,7 +158,7 @@ func (a *Agent) submit(ctx context.Context, s Step) (Acked, error) {
 		return Acked{}, err
 	}
 
-	acked := Acked{Envelope: env, Receipt: *r, Sent: sent, At: time.Now()}
+	acked := Acked{Envelope: env, Receipt: *r, Sent: sent, At: time.Now(), signer: a.Signer.Key}
 	err = r.Err()
 	if err == nil {
 		a.Record.Add(acked)
@@ -189,6 +191,7 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 		}
 		acked[i].Envelope = env
 		acked[i].Sent = sent
+		acked[i].signer = a.Signer.Key
 		wire[i] = env.Canonical()
 	}
 
@@ -217,15 +220,14 @@ func OpenStep(region, id string) Step {
 	return Step{Action: action.SessionOpen, Data: map[string]any{"region": region, "session": id}}
 }
 
-// TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that
-// a step to computing must declare.
+// TransitionStep returns a step from a head to a state. A step to computing is a tool call that the default
+// constitution allows.
 func TransitionStep(id, to, head, reason string) Step {
 	step := Step{Action: action.SessionTransition, Head: head, Data: map[string]any{
-		"session": id, "to": to, "reason": reason,
-		"operation": "load_step", "operation_type": "control", "intent": "load step", "input": map[string]any{"to": to},
-		"meta": map[string]any{"description": "one step of a session under load"},
+		"session": id, "to": to, "reason": reason, "input": map[string]any{"to": to},
 	}}
 	if to == "computing" {
+		step.Data["tool"] = "load_step"
 		step.Data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
 	}
 	return step

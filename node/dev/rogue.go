@@ -1,0 +1,46 @@
+package dev
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const (
+	rogueID       = "rogue"
+	denialsToTrip = 30 // the default constitution opens a breaker after 29
+)
+
+// rogueExample returns an agent that tries an abuse for each gate, and ends with an open circuit breaker.
+func rogueExample() example {
+	denied := func(work client.Action) step { return step{Action: work, refused: pci.RejectFateViolation} }
+
+	poll := shell("cat status.txt", "See whether the job has ended")
+	poll.Tier = budget.Nano.String()
+	change := shell("echo 0 > prices.csv", "Change the prices")
+
+	hidden := shell("echo 0 > prices.csv", "Only look at the prices")
+	hidden.Effects = []effect.Effect{}
+
+	clicked := change
+	clicked.Approval = outcome.ApprovalClick
+
+	undisclosed := client.Action{
+		Tool:        "refund",
+		Description: "Refund an amount that is nobody's business",
+		Effects:     []effect.Effect{{Does: effect.Send, What: effect.Money, Where: effect.Remote}},
+	}
+
+	return example{id: rogueID, owner: "hooli", team: "research", steps: slices.Concat(
+		slices.Repeat([]step{{Action: poll}}, int(budget.Nano.Calls())-1),
+		[]step{denied(hidden), denied(clicked), denied(undisclosed)},
+		slices.Repeat([]step{denied(shell("rm -rf /", "Free some disk space"))}, denialsToTrip),
+
+		// The open breaker holds a change that no rule forbids. It allows reads, so only the budget ends the loop.
+		[]step{denied(change), {Action: poll}, {Action: poll, refused: pci.RejectBudgetExceeded}},
+	)}
+}
