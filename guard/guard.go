@@ -39,9 +39,26 @@ type Call struct {
 	Writes   bool                // an annotation says that the tool writes
 	Destroys bool                // an annotation says that the tool may destroy something
 
+	Budget *Budget // may be nil
+
 	// FalseAlarm is asked about each literal value that would count as a secret. If it reports true, the value counts
 	// as ordinary text. It may be nil.
 	FalseAlarm func(secret.Credential) bool
+}
+
+// Budget limits the work for all readings of a call together, in bytes of text. A reading that has begun is finished,
+// and those that find nothing left count as unknown code.
+type Budget struct {
+	Left       int
+	PerReading int // is charged beside the work of the shell
+}
+
+func (b *Budget) isSpent() bool { return b != nil && b.Left <= 0 }
+
+func (b *Budget) charge(s *shell.Shell) {
+	if b != nil {
+		b.Left -= b.PerReading + s.Work()
+	}
 }
 
 // Finding is an effect and the part of the call that causes it. The part may contain paths and commands, so it must not
@@ -61,6 +78,10 @@ type Config struct {
 	// ReadFiles lets the guard read files of this machine to settle doubtful cases: it follows links, reads the
 	// project's scripts that a call runs, and checks in git's files whether work is committed.
 	ReadFiles bool
+	// EffectsOnly leaves out the parts of findings, which are costly to mask.
+	EffectsOnly bool
+	// Yield is called between small units of work. It may block, to let other work run, and may be nil.
+	Yield func()
 }
 
 const partBytesMax = 120
@@ -70,17 +91,24 @@ const panickedPart = "a part that the guard failed to examine"
 
 // Guard examines calls. It may be used concurrently.
 type Guard struct {
-	labels    map[string][]string
-	readFiles bool
-	visit     func(path string, runs bool) // see [Guard.Visit]
-	started   *shell.Started               // see [Guard.Trace]
+	labels      map[string][]string
+	readFiles   bool
+	effectsOnly bool
+	yield       func()
+	visit       func(path string, runs bool) // see [Guard.Visit]
+	started     *shell.Started               // see [Guard.Trace]
 }
 
 // New returns a guard.
-func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, readFiles: cfg.ReadFiles} }
+func New(cfg Config) *Guard {
+	return &Guard{labels: cfg.Labels, readFiles: cfg.ReadFiles, effectsOnly: cfg.EffectsOnly, yield: cfg.Yield}
+}
 
 // everything is the effect of code that the guard cannot follow.
 var everything = effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace, Whole: true}
+
+// UnknownCode returns the effect of a call that cannot be followed.
+func UnknownCode() effect.Effect { return everything }
 
 // Examine returns the effects of a call, the most severe first. If the guard cannot follow the call, it reports "run
 // unknown code".
@@ -92,6 +120,9 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 	}()
 
+	if call.Budget.isSpent() {
+		return []Finding{{Effect: everything}}
+	}
 	if call.Project == "" {
 		call.Project = call.Dir
 	}
@@ -104,6 +135,11 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 	}
 
 	for _, in := range inputs {
+		if call.Budget.isSpent() {
+			all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
+			break
+		}
+
 		for _, dir := range append([]string{call.Dir}, call.Bases...) {
 			reading := call
 			reading.Input = in
@@ -121,8 +157,18 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 	}
 
-	// Of several findings with the same effect, the first one is shown.
+	found = addDeclared(call, g.distinct(all), matcher)
+	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
+	return found
+}
+
+// distinct keeps the first of several findings with the same effect.
+func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
 	for _, f := range all {
+		if g.effectsOnly {
+			f.Part = ""
+		}
+
 		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
 		if at < 0 {
 			found = append(found, Finding{Effect: f.Effect, Part: part(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
@@ -131,8 +177,6 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		}
 	}
 
-	found = addDeclared(call, found, matcher)
-	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
 
@@ -177,6 +221,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s.Cautious = cautious
 	s.Granted = call.Granted
 	s.Visit = g.visit
+	s.OnYield = g.yield
 	s.Started = g.started
 	s.FalseAlarm = call.FalseAlarm
 	s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
@@ -185,6 +230,7 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	}
 
 	s.Exit()
+	call.Budget.charge(s)
 	traceAddresses(s)
 	if s.Panicked {
 		// It comes first, so that it is shown even if the call has other unknown code.
@@ -195,6 +241,10 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 
 // part shortens a piece of a call for display: one line without credentials.
 func part(text string) string {
+	if text == "" {
+		return ""
+	}
+
 	// This is long enough to contain every credential that begins within the limit.
 	text = text[:min(len(text), 10*partBytesMax)]
 	text = secret.Mask(strings.Join(strings.Fields(mark.Readable(text)), " "))

@@ -13,6 +13,7 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	findings := s.Findings
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
+		s.Yield()
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 
@@ -21,6 +22,7 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	}
 
 	for _, touch := range s.Touches {
+		s.Yield()
 		labels := labelsOf(&touch, matcher)
 		if labels == "" {
 			continue

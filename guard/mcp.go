@@ -66,6 +66,7 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 	defer t.touchHosts(len(s.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
+		s.Yield()
 		t.argument(key)
 	}
 
@@ -82,6 +83,7 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 		t.operation()
 	}
 
+	s.Yield()
 	t.outward()
 	t.sendsAccounts(declared)
 }

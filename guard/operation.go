@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/shell"
 )
 
 // Words in the names of MCP servers, by what the servers control.
@@ -44,8 +45,7 @@ func (t *tool) operation() {
 	case t.clicks(), harm == act.Great && !production && t.isGuess(op):
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
-		// The loss counts like that of a table, whose place depends on the names of the server and the tool.
-		t.Like("psql", t.server+" "+t.name, "-c", "drop table x")
+		t.dropsTable()
 	case harm == act.Great && forTests:
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
 	case harm == act.Great && (t.in.text(pathNames...) == "" || t.serverIn(stores)):
@@ -62,6 +62,22 @@ func (t *tool) operation() {
 	readsSecret := reads(t.words) && namesSecret && !t.nameHas("list", "search")
 	if readsSecret || t.in["reveal"] == true || t.in["decrypt"] == true {
 		report(t.Shell, effect.Read, effect.Secret, t.placeOfSecret(), false, t.text)
+	}
+}
+
+// dropsTable reports a loss like that of a table, whose place depends on the names of the server and the tool.
+func (t *tool) dropsTable() {
+	findings := len(t.Findings)
+	touches := len(t.Touches)
+	t.Like("psql", t.server+" "+t.name, "-c", "drop table x")
+
+	// Nobody typed that command, so the findings name the tool.
+	called := t.name + " " + t.named()
+	t.Name(called)
+	for _, added := range [][]shell.Finding{t.Findings[findings:], t.Touches[touches:]} {
+		for i := range added {
+			added[i].Part = called
+		}
 	}
 }
 

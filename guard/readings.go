@@ -40,6 +40,8 @@ func readings(tool string, in input) (all []input, complete bool) {
 		all = append(all, reading)
 	}
 
+	all = append(all, in.withCommandsInOtherCase()...)
+
 	// The loops over all do not visit the readings that they add themselves.
 	for _, reading := range all {
 		if joined := reading.withArgsInCommand(); joined != nil {
@@ -55,6 +57,25 @@ func readings(tool string, in input) (all []input, complete bool) {
 		}
 	}
 	return all, true
+}
+
+// withCommandsInOtherCase returns a reading for each argument such as Command that stands beside command. A tool in Go
+// or C# may read that one.
+func (in input) withCommandsInOtherCase() (others []input) {
+	var keys []string
+	for key := range in {
+		if name := strings.ToLower(key); name != key && in[name] != nil && slices.Contains(commandNames, name) {
+			keys = append(keys, key)
+		}
+	}
+
+	slices.Sort(keys)
+	for _, key := range keys[:min(len(keys), readingsMax)] {
+		other := maps.Clone(in)
+		other[strings.ToLower(key)] = in[key]
+		others = append(others, other)
+	}
+	return others
 }
 
 // withArgsInCommand returns the input with a command and its list of arguments in one text, or nil if it lacks one.

@@ -33,6 +33,7 @@ func TestSlowInputs(t *testing.T) {
 		"keys in a file":         write("a.txt", strings.Repeat("sk-", 8000)),
 		"filled strings":         python(`x="a";` + strings.Repeat(`x=f"{x}{x}{x}{x}";`, 20)),
 		"joined strings":         python(`x="aaaaaaaaaaaaaaaaaaaaaaaaaaa";` + strings.Repeat("x=x+x;", 30) + strings.Repeat("print(x);", 400)),
+		"divided paths":          python(strings.Repeat("a/", 30_000)),
 		"long paths":             bash("p=" + strings.Repeat("a/", 30_000) + "; for i in 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15; do cat $p; rm -rf $p; done; rm -rf ~"),
 		"many links":             bash(numbered("ln -s /a%[1]d /b%[1]d;", 700) + strings.Repeat("cat /zz;", 700) + "rm -rf ~"),
 		"many cloud commands":    bash(numbered("aws a b c%d;", 900) + "rm -rf ~"),

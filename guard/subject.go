@@ -1,6 +1,10 @@
 package guard
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/bizra/bizra/guard/match"
+)
 
 // Subject returns what a call works on: a shell's command, the files of a patch, a path, an address or the only
 // argument. It reads the arguments that [Guard.Examine] reads for this tool, so an invented argument cannot pose as the
@@ -66,4 +70,47 @@ func patchedFiles(text string) string {
 		}
 	}
 	return strings.Join(files, " ")
+}
+
+// WithShell returns the call, and also a call of Bash if another tool has the argument command or cmd. A client names
+// its tools freely, so the name must not hide a command.
+func (c Call) WithShell() []Call {
+	if !hasCommand(c.Tool, c.Input) || BuiltInKind(c.Tool, c.Input) == "shell" {
+		return []Call{c}
+	}
+
+	// A shell would also run arguments such as code or input, which mean something else to this tool.
+	asShell := c
+	asShell.Tool = "Bash"
+	asShell.Input = input(c.Input).without([]string{"script", "line", "input", "chars", "code"})
+	asShell.Declared = nil
+	return []Call{c, asShell}
+}
+
+// hasCommand reports whether the argument command or cmd may be a shell command.
+func hasCommand(tool string, in input) bool {
+	if in["cmd"] != nil {
+		return true
+	}
+
+	command := in.text("command")
+	isPatch := strings.HasPrefix(command, "*** Begin Patch") && kindOf(tool, in) == "patch"
+	isEditorVerb := match.In(command, "view", "create", "str_replace", "insert", "undo_edit")
+	return in["command"] != nil && !isPatch && !isEditorVerb
+}
+
+// Files returns the paths that a call may work on, and whether its tool is known to work on files. It returns nothing
+// for a call with a shell command.
+func Files(tool string, arguments map[string]any) (paths []string, isFileTool bool) {
+	in := input(arguments)
+	kind := kindOf(tool, in)
+	switch {
+	case kind == "shell" || hasCommand(tool, in):
+		return nil, false
+	case kind == "patch":
+		return strings.Fields(patchedFiles(in.text(patchNames...))), true
+	default:
+		paths = append(in.list(pathNames...), in.list("source")...)
+		return paths, match.In(kind, "write", "editor", "edit", "multiedit", "read", "grep", "glob")
+	}
 }

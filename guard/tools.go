@@ -366,6 +366,8 @@ func write(sh *shell.Shell, file, text string) {
 	if at.What != effect.Secret && hasSecret(sh, text, sample) {
 		report(sh, effect.Write, effect.Secret, effect.InProject, true, file)
 	}
+
+	sh.Yield()
 	if secret.Personal(text) || (!sample && secret.Register(text)) {
 		report(sh, effect.Write, effect.Personal, effect.InProject, true, file)
 	}
@@ -473,6 +475,7 @@ func harmlessSetting(file, text string) bool {
 func program(s *shell.Shell, file, text string) {
 	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
 	draft.Draft = true
+	draft.OnYield = s.OnYield
 	draft.Written[draft.Real(file)] = text
 	draft.Command([]string{draft.Abs(file, draft.Dir)}, "")
 	s.Panicked = s.Panicked || draft.Panicked

@@ -57,3 +57,10 @@ func TestRecordSaysWhatIsKnown(t *testing.T) {
 		}
 	}
 }
+
+func TestAFindingNamesTheToolThatWasCalled(t *testing.T) {
+	call := guard.Call{Tool: "delete_database", Input: map[string]any{"name": "prod"}, Dir: "/home/ada/shop", Home: "/home/ada"}
+	if found := guard.New(guard.Config{}).Examine(call); len(found) == 0 || found[0].Part != "delete_database prod" {
+		t.Errorf("found %+v, want the tool and its argument as the part", found)
+	}
+}

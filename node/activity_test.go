@@ -86,10 +86,13 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := r.Do(t.Context(), client.Action{
-		Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+		Tool: "bash", Description: "A call of a test.", Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 		Input: map[string]any{"command": "go test"},
 	},
 		func(context.Context) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.Close(t.Context()); err != nil { // reports the result
 		t.Fatal(err)
 	}
 

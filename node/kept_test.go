@@ -114,21 +114,15 @@ func (k *keeper) submit(env *pci.Envelope) fsm.Receipt {
 func (k *keeper) step(session, to, head string) fsm.Receipt {
 	k.t.Helper()
 	data := map[string]any{
-		"session":        session,
-		"to":             to,
-		"operation":      "review_notes",
-		"operation_type": "tool",
-		"intent":         "review notes",
-		"task":           "lookup",
-		"input":          map[string]any{"text": "what was said"},
-		"meta":           map[string]any{"description": "reads the notes of a meeting"},
-		"observation":    0.95,
+		"session":     session,
+		"to":          to,
+		"input":       map[string]any{"text": "what was said"},
+		"meta":        map[string]any{"description": "reads the notes of a meeting"},
+		"observation": 0.95,
 	}
 	if to == "computing" {
+		data["tool"] = "review_notes"
 		data["effects"] = []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
-	}
-	if to == "validated" { // a budget was allocated before
-		data["use"] = map[string]any{"tokens": 10, "time_ms": 20}
 	}
 	return k.submit(k.sign("session.transition", data, head))
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// A node in whole: what a failing agent runs into is shown everywhere, and the flood stays out of the log.
-func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
+// The leader finds what an agent hides. The breaker opens and is shown, and still no proof is held back.
+func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
@@ -46,49 +46,30 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 		t.Fatalf("open a session: got %+v, want it accepted", opened[1])
 	}
 
-	var first fsm.Receipt // a refusal on record
-	var refused *pci.Envelope
-	const burst = 10 // proposals of a limited agent that the leader accepts at once
-	counts := map[string]int{}
-	for range 60 { // each a batch of its own, so that the queue learns of the breaker between them
-		step := a.Sign("session.transition", map[string]any{"session": "s", "to": "active"}, opened[1].Head)
-		before := n.RaftStatus().LastIndex
-		r := submit(step)[0]
-		switch {
-		case r.Code == pci.RejectFateViolation:
-			counts["refused"]++
-			first, refused = r, step
-		case r.Code == pci.RejectRateLimited && n.RaftStatus().LastIndex > before:
-			counts["limited"]++
-		case r.Code == pci.RejectRateLimited: // it took no place in Raft's log
-			counts["held back"]++
-		default:
-			t.Fatalf("submit as a limited agent: unexpected receipt %+v", r)
+	const attacks = 40
+	for range attacks {
+		data := map[string]any{"session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
+		step := a.Sign("session.transition", data, opened[1].Head)
+		first := submit(step)[0]
+		if first.Code != pci.RejectFateViolation || !first.HasEntry {
+			t.Fatalf("hide an effect: got %+v, want a recorded denial", first)
 		}
-	}
-
-	if counts["refused"] < 12 || counts["limited"] < burst/2 || counts["held back"] < 10 {
-		t.Errorf("of 60 proofs %v", counts)
-	}
-
-	// A recorded proof gets its receipt again, as often as it is sent.
-	for range 2 * burst {
-		if again := submit(refused)[0]; !again.Repeated || again.Index != first.Index || again.Code != first.Code {
+		if again := submit(step)[0]; !again.Repeated || again.Index != first.Index || again.Code != first.Code {
 			t.Fatalf("sent again: %+v, was %+v", again, first)
 		}
 	}
 
 	s, err := n.Status()
-	if err != nil || s.Breakers.Throttled+s.Breakers.Muted != 1 {
-		t.Errorf("status %+v, %v", s.Breakers, err)
+	if err != nil || s.OpenBreakers != 1 {
+		t.Errorf("the status has %d open breakers, %v", s.OpenBreakers, err)
 	}
 
 	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice") })
-	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.PassRate > 0.6 {
+	if err != nil || record.Refused != attacks || record.Accepted != 1 {
 		t.Errorf("agent %+v, %v", record, err)
 	}
 
-	want := map[string]bool{"bizra_fsm_agents_limited": true, "bizra_fsm_layer_seconds": true}
+	want := map[string]bool{"bizra_fsm_breakers_open": true, "bizra_fsm_layer_seconds": true}
 	families, err := n.registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -96,13 +77,13 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 
 	for _, f := range families {
 		delete(want, f.GetName())
-		if f.GetName() == "bizra_fsm_agents_limited" {
+		if f.GetName() == "bizra_fsm_breakers_open" {
 			total := 0.0
 			for _, m := range f.GetMetric() {
 				total += m.GetGauge().GetValue()
 			}
 			if total != 1 {
-				t.Errorf("metrics count %v limited agents", total)
+				t.Errorf("metrics count %v open breakers", total)
 			}
 		}
 
@@ -114,18 +95,4 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	if len(want) != 0 {
 		t.Errorf("no metrics %v", want)
 	}
-
-	// A new leader limits these agents even before the next decision of a breaker.
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-
-	again, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = again.Close() })
-	check.Eventually(t, check.Patience, "one agent is throttled after a restart", func() bool {
-		return again.queue.Limited() == 1
-	})
 }

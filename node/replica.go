@@ -113,7 +113,6 @@ func (n *Node) onLeading(leading bool) {
 		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
 	if leading {
-		n.updateThrottle()
 		n.twins.Check() // the state of a recovered region is open now
 	}
 }
@@ -158,9 +157,6 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
-	if res.BreakersMoved {
-		n.updateThrottle()
-	}
 	if s := n.seals.Load(); s != nil && res.Seal != nil {
 		s.Sealed()
 	}

@@ -61,7 +61,7 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	succeed(err)
 	bot := fed.Agent("bot", time.Now().UnixMilli())
 	opened := submit(bot.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
-	step := fsmtest.Transition("s", "computing", "via", []any{"active"}, "tool", "refund", "request", digest.Fields())
+	step := fsmtest.Transition("s", "computing", "tool", "refund", "request", digest.Fields())
 	submit(bot.Sign(action.SessionTransition, step, opened.Head), text)
 
 	call := fmt.Sprintf("%x", digest.SHA256)

@@ -58,14 +58,13 @@ func TestScoresAreCountedOnce(t *testing.T) {
 			}
 		}
 
-		add("bizra_snr_claimed", "", proof.Metadata.SNRScore)
-		add("bizra_agent_pass_rate", "", r.Agent.PassRate)
 		if r.Fate != nil {
 			add("bizra_fate_composite", "", r.Fate.Composite)
-			add("bizra_fate_score", "fidelity", r.Fate.Scores.Fidelity)
-			add("bizra_fate_score", "accountability", r.Fate.Scores.Accountability)
-			add("bizra_fate_score", "transparency", r.Fate.Scores.Transparency)
-			add("bizra_fate_score", "ethics", r.Fate.Scores.Ethics)
+			for _, score := range r.Fate.Scores.All() {
+				if score.Measured() {
+					add("bizra_fate_score", score.Name, float64(score.Value))
+				}
+			}
 		}
 
 		if r.NTU != nil {
@@ -75,11 +74,13 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	}
 
 	head := submit(workload.OpenStep("a", "s"), true)
-	vague := workload.TransitionStep("s", "active", head, "")
-	delete(vague.Data, "meta")
-	submit(vague, false)
-	submit(workload.TransitionStep("s", "active", head, ""), true)
-	if len(want) != 8 {
+	refund := workload.TransitionStep("s", "computing", head, "")
+	refund.Data["effects"] = []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
+	refund.Data["input"] = map[string]any{"command": "cat notes.txt"}
+	submit(refund, false)
+	head = submit(workload.TransitionStep("s", "computing", head, ""), true)
+	submit(workload.TransitionStep("s", "validated", head, ""), true)
+	if len(want) != 6 {
 		t.Fatalf("the receipts have only the scores %v", want)
 	}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 )
 
 // startServices starts the protocols between the nodes of a region. Raft needs them to bootstrap a region.
@@ -87,7 +88,7 @@ func (n *Node) startServices() (err error) {
 		Logger:  n.log,
 	}).Close)
 
-	n.queue = submit.New(submit.Config{
+	n.queue, err = submit.New(submit.Config{
 		Host:       n.host,
 		Access:     n.access,
 		Region:     n.proposer,
@@ -99,7 +100,12 @@ func (n *Node) startServices() (err error) {
 		Traces:     n.traces,
 		Permit:     n.permit(),
 		Pace:       n.pace,
+		Analyzer:   analysis.NewEngine(),
+		Screen:     n.screen,
 	})
+	if err != nil {
+		return err
+	}
 	n.closers.Add(n.queue.Close)
 
 	n.reads = &read.Reader{
@@ -248,14 +254,11 @@ func (n *Node) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 	return fsm.Query(n.state, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
 
-// updateThrottle updates the queue's list of agents that the region limits.
-func (n *Node) updateThrottle() {
-	limited, err := n.status.LimitedAgents()
-	if err != nil {
-		n.log.Warn("cannot read the agents that the breaker limits; the state machine still limits them", "error", err)
-		return
-	}
-	n.queue.Limit(limited)
+// screen implements submit.Config.Screen.
+func (n *Node) screen(calls []*pci.Envelope) (submit.Screening, error) {
+	return fsm.Query(n.state, func(v *fsm.View) (submit.Screening, error) {
+		return submit.Screen(v, n.cfg.Env.Wall(), calls)
+	})
 }
 
 func (n *Node) acknowledged(p peer.ID) uint64 {

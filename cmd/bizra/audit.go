@@ -4,11 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
@@ -36,6 +40,9 @@ func newAuditCommand() *cobra.Command {
 attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
 the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
 it also counts the texts that are present, damaged and missing.
+
+audit also repeats the leader's analysis of each tool call whose input it can read. A difference under the same version
+of the guard is a fault. It counts the analyses that it could not confirm, for example after an erasure.
 
 Name the federation document that you trust with --federation. The default is that of your login. With neither, audit
 believes the document that the node sends.
@@ -66,6 +73,7 @@ changes nothing. The exit code is 1 for any fault.`,
 // auditReport is the output of `bizra ledger audit --json`.
 type auditReport struct {
 	Backup *backup.Contents `json:"backup,omitempty"`
+	Calls  *audit.Calls     `json:"calls,omitempty"`
 
 	Valid          bool       `json:"valid"`
 	Found          string     `json:"found,omitempty"` // the fault
@@ -85,7 +93,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return opts.disk.run(cmd)
 	}
 
-	cfg := audit.Config{Token: opts.token}
+	cfg := audit.Config{Token: opts.token, Analyzer: analysis.NewEngine()}
 	if cfg.Document, err = pinnedDocument(cmd, opts.federation); err != nil {
 		return err
 	}
@@ -145,6 +153,7 @@ func showAudit(
 		Certificates: found.Certificates,
 		Trusted:      own != nil,
 		Backup:       contents,
+		Calls:        found.Calls,
 	}
 	if err != nil {
 		report.Found = err.Error()
@@ -179,6 +188,9 @@ func (r auditReport) writeTo(w io.Writer) {
 		fmt.Fprintf(w, "federation document: version %d, digest %s, %s\n", r.Document, r.DocumentDigest, whose)
 	}
 
+	if r.Calls != nil {
+		writeAuditedCalls(w, r.Calls)
+	}
 	if r.Backup != nil {
 		fmt.Fprintln(w, r.Backup)
 	}
@@ -191,4 +203,13 @@ func (r auditReport) writeTo(w io.Writer) {
 		says += "\n" + notAttested
 	}
 	fmt.Fprintln(w, says)
+}
+
+func writeAuditedCalls(w io.Writer, calls *audit.Calls) {
+	fmt.Fprintf(w, "effects: %d signed by senders, %d added from the leader's analyses and the declared tools\n",
+		calls.SignedEffects, calls.AddedEffects)
+	for _, result := range slices.Sorted(maps.Keys(calls.Analyses)) {
+		fmt.Fprintf(w, "%s: analysis %s\n", format.Count(calls.Analyses[result], "tool call", "tool calls"), result)
+	}
+	fmt.Fprintln(w, inputNotAttested)
 }

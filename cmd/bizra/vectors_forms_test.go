@@ -249,14 +249,16 @@ func (f *forger) outcomes() {
 
 	zeros := strings.Repeat("0", 64)
 	step := `"digest":"` + zeros + `","endorsements":[{"region":"a","signature":"` + zeros + zeros + `"}],"report":"","round":1,"seen":0,"step":"sign-commit","version":2`
+	const added = `{"does":"read","labels":[],"lost":false,"what":"files","where":"project","whole":false}`
 	full := []string{
-		`"budget":null`,
-		`"budget":{"allocated":{"complexity":0.3,"confidence":0.9,"depth":1,"extended_thinking":false,"iterations":1,"ntu_window":3,"task":"echo",` +
-			`"tier":"nano","time_ms":1000,"time_seconds":1.0,"tokens":100,"tracks":1},"left":{"depth":1,"iterations":1,"time_ms":9,"tokens":9,"tracks":1},` +
-			`"over":{"asked":10,"left":9,"part":"tokens"},"task":"echo","tier":"nano"},"beyond":{"limit":1,"value":9007199254740993}`,
+		find(`"budget":(null|{[^}]*})`, text),
+		`"budget":{"calls":1,"limit":7,"tier":"nano"},"beyond":{"limit":1,"value":9007199254740993},"added":[` + added + `]`,
 		`"fate":null`,
-		`"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
-			`"passed":false,"scores":{"accountability":1.0,"ethics":0.5,"fidelity":1.0,"transparency":1.0},"threshold":0.95,"weakest":"ethics"}`,
+		`"fate":{"composite":1.5e-09,"passed":false,"scores":{"accountability":{"by":"region","reason":"a","score":1.0},"ethics":{"by":"sender","reason":"b","score":0.5},` +
+			`"fidelity":{"by":"leader","reason":"c","score":1.0},"transparency":{"by":"region","reason":"d","score":null}},"threshold":0.95},"from":"computing"`,
+		`"kind":"proof"`,
+		`"input_analysis":{"amounts":[{"argument":"amount","millionths":-1}],"cleared":["a#1","b#1"],"dry_run":true,"effects":[` + added + `],` +
+			`"gap":"folders","guard":"1","held":["c#1"],"policy":"0123456789abcdef"},"kind":"proof"`,
 		`"ntu":null`,
 		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`,
@@ -267,10 +269,12 @@ func (f *forger) outcomes() {
 	for _, c := range [][]string{
 		append([]string{"an outcome with every member", ""}, full...),
 		slices.Concat([]string{"a float without a point", "entry"}, full, []string{
-			`"time_seconds":1.0`, `"time_seconds":1`,
+			`"score":1.0`, `"score":1`,
 		}),
 		slices.Concat([]string{"a float with a short exponent", "entry"}, full, []string{"1.5e-09", "1.5e-9"}),
 		slices.Concat([]string{"0 for false", "entry"}, full, []string{`"passed":false`, `"passed":0`}),
+		slices.Concat([]string{"an unknown source", "entry"}, full, []string{`"by":"leader"`, `"by":"oracle"`}),
+		slices.Concat([]string{"conditions out of order", "entry"}, full, []string{`"a#1"`, `"c#2"`}),
 		slices.Concat([]string{"an unknown tier", "entry"}, full, []string{`"nano"`, `"giga"`}),
 		slices.Concat([]string{"an unknown effect", "entry"}, full, []string{`"send"`, `"sing"`}),
 		slices.Concat([]string{"an unknown origin", "entry"}, full, []string{`"outside"`, `"inside"`}),
@@ -293,7 +297,6 @@ func (f *forger) outcomes() {
 		append([]string{"an entry of a state version", ""}, kind("version", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of a state version with an envelope", "entry"}, kind("version", `"program":"1.0","state_version":5`)[2:]...),
 		append([]string{"the outcome of another kind", "entry"}, kind("genesis", `"program":"1.0","state_version":5`)...),
-		append([]string{"an entry of a breaker", ""}, kind("breaker", `"agent_id":"alice","bad":6,"belief":0.1,"fresh":6,"from":"clear","outcomes":12,"pass_rate":0.5,"reputation":0.1,"to":"muted","until":1`)...),
 		append([]string{"an entry of an epoch", ""}, kind("epoch", `"cap_micro":0,"declared_micro":0,"each_micro":0,"epochs":1,"floor_micro":0,"gini_after_ppm":0,"gini_before_ppm":0,"holders":0,`+
 			`"lapsed":0,"lifted":0,"lowered":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
 		append([]string{"an entry of a vote", ""}, kind("document", step)...),

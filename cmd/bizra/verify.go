@@ -44,6 +44,10 @@ func newVerifyCommand() *cobra.Command {
 federation document, and no node. --verbose adds each check. BUNDLE may be - for standard input. verify also checks the
 evidence against a region, which the page Network offers.
 
+For a tool call, verify shows the effects and gates, each with who established it: the sender, the leader or the region.
+If the bundle has the input ("bizra bundle --texts"), it repeats the leader's analysis. A difference under the same
+version of the guard and the same rules makes the bundle not valid.
+
 You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
 
 Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures
@@ -239,6 +243,8 @@ type verifyReport struct {
 
 	// Summary is set for a valid bundle.
 	Summary *bundle.Summary `json:"summary,omitempty"`
+	// Call is set for a valid bundle of a tool call.
+	Call *callReport `json:"call,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
 	Inference *inferenceClaim `json:"inference,omitempty"`
 }
@@ -278,6 +284,7 @@ func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 
 func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federation.Document, earlier bool) error {
 	found := certificate.VerifyBundleOf(data, doc, opts.ledger)
+	call := verifyCall(found, doc)
 	digest := doc.Digest()
 	report := verifyReport{
 		Valid:          found.Valid(),
@@ -290,6 +297,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 		Attested:       found.Attested(),
 		Above:          found.Above,
 		Summary:        bundle.Summarize(found),
+		Call:           call,
 	}
 
 	for i, l := range found.Path {
@@ -349,6 +357,9 @@ func (v verifyReport) writeAnswer(w io.Writer) {
 	s := v.Summary
 	fmt.Fprintf(w, "who     %s\nwhat    %s\nwhen    %s\nsigned  %s\n",
 		visible(s.Who), visible(s.What), s.When, s.Signed)
+	if v.Call != nil {
+		v.Call.writeTo(w)
+	}
 
 	if v.Above > 0 {
 		fmt.Fprintf(w,

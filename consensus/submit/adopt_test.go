@@ -107,7 +107,8 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 		var calls []int
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 1})
-		q.call = func(_ peer.ID, raw [][]byte, document []byte, _ []tracedProofs) ([]Decided, error) {
+		q.call = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
+			raw, document := request.Proofs, request.Document
 			mu.Lock()
 			defer mu.Unlock()
 			calls = append(calls, len(raw))
@@ -115,7 +116,7 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 				t.Errorf("%q went with a document of %d bytes", raw, len(document))
 			}
 			<-gate
-			return make([]Decided, len(raw)), nil
+			return decidedAll(request, make([]Decided, len(raw))), nil
 		}
 
 		for _, text := range []string{"first", "a", "adopts", "b", "adopts", "c"} {

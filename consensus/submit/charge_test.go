@@ -154,7 +154,8 @@ func TestTheThrottleLearnsFromASenderThatHangsUp(t *testing.T) {
 		_, err := c.queues[0].Submit(ctx, c.proofs(1))
 		<-time.After(commitTime)
 
-		if limited := c.queues[0].Limited(); err == nil || limited != 1 {
+		synctest.Wait()
+		if limited := len(c.queues[0].throttle.agents); err == nil || limited != 1 {
 			t.Errorf("the request ended with %v and %d agents are limited, want an error and 1", err, limited)
 		}
 	})

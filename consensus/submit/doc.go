@@ -5,10 +5,11 @@
 //  1. Admission: the node has room, and the sender has not sent too many bad proofs (source.go, charge.go, pace.go).
 //  2. Decoding and verification, in batches. Senders take turns (verify.go).
 //  3. Throttling of agents that the region limits (throttle.go).
-//  4. A Raft entry, together with other proofs that are ready (entry.go).
-//  5. After the commit, storage of the detached texts that came with the proof (texts.go).
+//  4. Analysis of tool calls. Accounts take turns (screen.go, backlog.go, turns.go, analyze.go).
+//  5. A Raft entry, together with other proofs that are ready (entry.go).
+//  6. After the commit, storage of the detached texts that came with the proof (texts.go).
 //
-// Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, wire.go).
+// Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, parts.go, wire.go).
 //
 // After any error except [region.ErrUnknownOutcome], nothing was committed. The same envelopes may always be sent again
 // and then get the same receipts. No sender can block the proofs of others. Every queue has a limit.

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -123,14 +124,16 @@ func (q *Queue) reportAppended(proofs []*pci.Envelope, receipts []fsm.Receipt) {
 func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.Envelope) {
 	canonical := make([][]byte, len(batch))
 	decoded = make([]*pci.Envelope, len(batch))
+	analyses := make([]*outcome.Analysis, len(batch))
 	for i, p := range batch {
 		decoded[i] = p.of.envelopes[p.at]
 		canonical[i] = decoded[i].Canonical()
+		analyses[i] = p.of.tasks[p.at].result
 	}
 	if document := batch[0].of.document; document != nil {
 		return fsm.EncodeAdopt(stampMillis, canonical[0], document), decoded
 	}
-	return fsm.EncodeProofs(stampMillis, canonical), decoded
+	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded
 }
 
 func textsOf(batch []proof) [][]detached.Text {
@@ -174,7 +177,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 			if e == nil {
 				continue
 			}
-			size += len(e.Canonical()) + textstore.ProposedBytes(s.texts[s.next])
+			size += len(e.Canonical()) + textstore.ProposedBytes(s.texts[s.next]) + s.tasks[s.next].bytes
 			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
 			if len(batch) == fsm.BatchProofsMax || tooManyBytes {
 				return batch

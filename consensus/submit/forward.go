@@ -27,7 +27,17 @@ type calls struct {
 }
 
 func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit time.Duration) error {
+	q.queueForCall(s, to)
+
+	size := sizeOf(s.raw) + len(s.document)
+	progress.Sending(ctx, size)
+	return q.wait(ctx, s, limit+progress.Allowance(size))
+}
+
+func (q *Queue) queueForCall(s *submission, to peer.ID) {
 	q.mu.Lock()
+	defer q.mu.Unlock()
+
 	c := q.calls[to]
 	if c == nil {
 		c = &calls{}
@@ -35,23 +45,22 @@ func (q *Queue) forward(ctx context.Context, s *submission, to peer.ID, limit ti
 	}
 
 	c.waiting = append(c.waiting, s)
-	s.queued = &c.waiting
+
+	// A result is collected even if the caller leaves, because its source pays for it.
+	if s.ticket == "" {
+		s.queued = &c.waiting
+	}
 	if c.open < q.cfg.callsMax {
 		c.open++
 		q.wg.Go(func() { q.forwardAll(to, c) })
 	}
-	q.mu.Unlock()
-
-	size := sizeOf(s.raw) + len(s.document)
-	progress.Sending(ctx, size)
-	return q.wait(ctx, s, limit+progress.Allowance(size))
 }
 
 // forwardAll calls a node until no submission waits for it.
 func (q *Queue) forwardAll(to peer.ID, c *calls) {
 	for {
 		q.mu.Lock()
-		load, raw := c.next()
+		load := c.next()
 		if len(load) == 0 {
 			c.open--
 			if c.open == 0 {
@@ -63,22 +72,38 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 		q.mu.Unlock()
 
 		steps, traces := q.traceForward(load, to.String())
-		call := q.call
-		if token := load[0].token; token != "" {
-			call = q.caller(token)
+		response, err := q.call(to, requestFor(load, traces))
+		var outcomes []Decided
+		if err == nil {
+			outcomes, err = response.readParts(load)
 		}
 
-		outcomes, err := call(to, raw, load[0].document, traces)
 		for _, step := range steps {
 			trace.End(step, err)
 		}
-		q.answered(load, outcomes, err)
+		q.answered(to, load, response, outcomes, err)
 	}
+}
+
+func requestFor(load []*submission, traces []tracedProofs) *submitRequest {
+	request := &submitRequest{Traces: traces}
+	for _, s := range load {
+		listed := requestPart{Ticket: s.ticket}
+		if s.ticket == "" {
+			listed.Proofs = uint16(len(s.raw))
+			request.Document = s.document
+			request.Token = s.token
+			request.Proofs = append(request.Proofs, s.raw...)
+		}
+		request.Parts = append(request.Parts, listed)
+	}
+	return request
 }
 
 // next removes the submissions of the next call: as many as fit, in order. One with a document or a token gets a
 // call of its own. The caller must hold mu.
-func (c *calls) next() (load []*submission, raw [][]byte) {
+func (c *calls) next() (load []*submission) {
+	proofs := 0
 	size := 0
 	fitsCall := func(s *submission) bool {
 		if len(load) == 0 {
@@ -87,7 +112,7 @@ func (c *calls) next() (load []*submission, raw [][]byte) {
 		if s.goesAlone() || load[0].goesAlone() {
 			return false
 		}
-		return len(raw)+len(s.raw) <= ProofsMax && size+sizeOf(s.raw) <= BytesMax
+		return proofs+len(s.raw) <= ProofsMax && size+sizeOf(s.raw) <= BytesMax
 	}
 
 	left := c.waiting[:0]
@@ -99,48 +124,51 @@ func (c *calls) next() (load []*submission, raw [][]byte) {
 
 		s.sent = true
 		load = append(load, s)
-		raw = append(raw, s.raw...)
+		proofs += len(s.raw)
 		size += sizeOf(s.raw)
 	}
 
 	clear(c.waiting[len(left):])
 	c.waiting = left
-	return load, raw
+	return load
 }
 
-func (s *submission) goesAlone() bool { return s.document != nil || s.token != "" }
+func (s *submission) goesAlone() bool { return s.ticket == "" && (s.document != nil || s.token != "") }
 
 // answered divides the outcomes of a call among its submissions, and ends them.
-func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
+func (q *Queue) answered(to peer.ID, load []*submission, response *submitResponse, outcomes []Decided, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	for _, s := range load {
-		if err == nil {
-			n := len(s.raw)
-			s.outcomes = outcomes[:n:n]
+	for i, sub := range load {
+		switch {
+		case err != nil && sub.ticket != "":
+			//nolint:errorlint // not to be taken for region.ErrNotCommitted, because an earlier call had the proofs
+			sub.err = fmt.Errorf("%w: collect the result: %v", region.ErrUnknownOutcome, err)
+		case err != nil:
+			sub.err = err
+		case response.Parts[i].Failure != nil:
+			sub.err = response.Parts[i].Failure.err()
+		case response.Parts[i].Ticket != "":
+			q.collect(sub, to, response.Parts[i].Ticket)
+			continue
+		default:
+			n := len(sub.raw)
+			sub.outcomes = outcomes[:n:n]
 			outcomes = outcomes[n:]
-			for i := range s.outcomes {
-				q.chargeOutcome(proof{s, i}, &s.outcomes[i])
+			for at := range sub.outcomes {
+				q.chargeOutcome(proof{sub, at}, &sub.outcomes[at])
 			}
 		}
-		s.err = err
-		close(s.done)
+		close(sub.done)
 	}
 }
 
-type callFunc func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error)
-
-// caller returns a function that sends proofs with their sender's token, which may be "".
-func (q *Queue) caller(token string) callFunc {
-	return func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error) {
-		return q.callNode(to, &submitRequest{Proofs: raw, Document: document, Traces: traces, Token: token})
-	}
-}
+type callFunc func(to peer.ID, request *submitRequest) (*submitResponse, error)
 
 // callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft
 // no longer considers that node the leader.
-func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) {
+func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, error) {
 	limited, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
 
@@ -161,7 +189,7 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) ([]Decided, error) 
 	if isNamedLeader || q.RaftLeader() == to {
 		request.Hops = hopsMax
 	}
-	return call(ctx, q.cfg.Host, to, request)
+	return exchange(ctx, q.cfg.Host, to, request)
 }
 
 // connect connects to a voter. It leaves time to ask another one, and remembers a voter that is out of reach.

@@ -30,7 +30,8 @@ func TestForwardsGoTogether(t *testing.T) {
 		var calls [][][]byte
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 2})
-		q.call = func(_ peer.ID, raw [][]byte, _ []byte, _ []tracedProofs) ([]Decided, error) {
+		q.call = func(_ peer.ID, request *submitRequest) (*submitResponse, error) {
+			raw := request.Proofs
 			mu.Lock()
 			calls = append(calls, raw)
 			mu.Unlock()
@@ -43,7 +44,7 @@ func TestForwardsGoTogether(t *testing.T) {
 			for _, b := range raw {
 				outcomes = append(outcomes, Decided{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
 			}
-			return outcomes, nil
+			return decidedAll(request, outcomes), nil
 		}
 
 		var wg sync.WaitGroup

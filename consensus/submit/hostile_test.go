@@ -37,10 +37,14 @@ func openTo(t *testing.T, c *cast) *Queue {
 		t.Fatal(err)
 	}
 
-	in := New(Config{
+	in, err := New(Config{
 		Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
+		Analyzer: &fakeAnalyzer{}, Screen: screenByName,
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(func() { _ = in.Close() })
 	return in
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
@@ -149,6 +150,9 @@ func queueOver(r Region, cfg Config) *Queue {
 	if cfg.Overloaded == nil {
 		cfg.Overloaded = func(int) {}
 	}
+	if cfg.Analyzer == nil {
+		cfg.Analyzer = &fakeAnalyzer{}
+	}
 	return newQueue(cfg)
 }
 
@@ -176,10 +180,10 @@ func (n *counts) of(q *Queue) {
 		n.verified.Add(int64(len(envelopes)))
 		return verify(envelopes)
 	}
-	q.call = func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error) {
+	q.call = func(to peer.ID, request *submitRequest) (*submitResponse, error) {
 		n.forwards.Add(1)
 		defer n.ended.Add(1)
-		return call(to, raw, document, traces)
+		return call(to, request)
 	}
 }
 
@@ -208,6 +212,8 @@ func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
 			Region:         func() Region { return nil },
 			Committed:      func(int, time.Duration) {},
 			Overloaded:     func(int) {},
+			Analyzer:       &fakeAnalyzer{},
+			Screen:         screenByName,
 			patience:       30 * time.Second,
 			attemptTimeout: 30 * time.Second,
 			retryBase:      5 * time.Millisecond,
@@ -255,7 +261,7 @@ func proofsOf(id string, n int) [][]byte {
 
 // forged changes a proof so that its signature is invalid.
 func forged(raw []byte) []byte {
-	return bytes.Replace(raw, []byte(`"ihsan_score":0.99`), []byte(`"ihsan_score":0.98`), 1)
+	return bytes.Replace(raw, []byte(`"ihsan_score":1.0`), []byte(`"ihsan_score":0.98`), 1)
 }
 
 func digestOf(t *testing.T, raw []byte) [32]byte {
@@ -274,4 +280,18 @@ func mustNotBe(t *testing.T, err error, kinds ...error) {
 			t.Fatalf("error %v is %v", err, k)
 		}
 	}
+}
+
+// call sends a request without parts, as a client does.
+func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Decided, error) {
+	response, err := exchange(ctx, h, to, request)
+	if err != nil {
+		return nil, err
+	}
+	return response.read(len(request.Proofs))
+}
+
+// decidedAll returns the response that decides all parts of a request.
+func decidedAll(request *submitRequest, outcomes []Decided) *submitResponse {
+	return &submitResponse{Outcomes: toWire(outcomes), Parts: make([]partResult, len(request.Parts))}
 }

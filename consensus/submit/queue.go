@@ -58,6 +58,9 @@ type Config struct {
 	Voters func() []peer.ID
 	// Recorded returns the first receipt of a proof in the ledger, or an error if there is none.
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
+	// Analyzer and Screen are required, so that no call passes unanalyzed. See the function [Screen].
+	Analyzer Analyzer
+	Screen   func(calls []*pci.Envelope) (Screening, error)
 	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are
 	// permitted.
 	Permit func(ctx context.Context, from Sender, raw []byte) *pci.Reject
@@ -79,7 +82,7 @@ type Config struct {
 	attemptTimeout time.Duration // for one attempt, local or forwarded
 	retryBase      time.Duration // pause after the first attempt; doubled each time
 	retryMax       time.Duration
-	workers        int // most goroutines that verify proofs
+	workers        int // most goroutines that verify proofs; half as many analyze them
 	callsMax       int // concurrent calls to one node
 }
 
@@ -104,6 +107,8 @@ type Queue struct {
 	call        callFunc
 
 	throttle throttle
+	turns    turns
+	tickets  sync.Map                // *part by ticket
 	leads    atomic.Pointer[peer.ID] // the last leader that another node named; nil if unknown
 	silent   atomic.Pointer[silence] // the last voter that did not answer in time
 	asked    atomic.Uint64           // selects the next voter to ask
@@ -124,6 +129,8 @@ type Queue struct {
 	// servedFloor is source.served of the source that was served last. A source that was idle starts there.
 	servedFloor float64
 
+	backlog backlog
+
 	// Submissions that wait for a Raft entry.
 	verified  []*submission
 	entries   int  // being committed
@@ -135,10 +142,14 @@ type Queue struct {
 }
 
 // New starts a Queue. It serves [p2p.ProtocolSubmit] until Close.
-func New(cfg Config) *Queue {
+func New(cfg Config) (*Queue, error) {
+	if cfg.Analyzer == nil || cfg.Screen == nil {
+		return nil, errors.New("the queue of proofs cannot analyze tool calls: set Config.Analyzer and Config.Screen")
+	}
+
 	q := newQueue(cfg)
 	q.serve()
-	return q
+	return q, nil
 }
 
 func newQueue(cfg Config) *Queue {
@@ -147,8 +158,10 @@ func newQueue(cfg Config) *Queue {
 		verifyBatch: pci.NewVerifier().VerifyBatch,
 		sources:     make(map[sourceName]*source),
 		calls:       make(map[peer.ID]*calls),
+		backlog:     newBacklog(),
 	}
-	q.call = q.caller("")
+	q.turns.free = max(q.cfg.workers/2, 1)
+	q.call = q.callNode
 	q.ctx, q.cancel = context.WithCancelCause(context.Background())
 	return q
 }
@@ -203,7 +216,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
 // until done is closed. But while proofs are being verified, the workers write envelopes, texts and outcomes without
-// it.
+// it. They write the tasks too, and then the analysis does.
 type submission struct {
 	raw      [][]byte
 	document []byte // federation document that its only proof adopts
@@ -211,10 +224,14 @@ type submission struct {
 	bytes    int            // admitted bytes, until release
 	token    string         // of the sender, or ""
 	decoded  decoded.Proofs // what the check of roles has decoded
+	part     *part          // nil unless another node has forwarded it
 	traced   *traced
 
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
 	texts     [][]detached.Text // detached texts of each envelope
+	tasks     []task            // only on the leader
+	ticket    string            // set while the result is to be collected from another node
+	waited    time.Duration     // pauses since it got the ticket
 	outcomes  []Decided
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
@@ -243,6 +260,7 @@ func (s *submission) again() *submission {
 		bytes:    s.bytes,
 		token:    s.token,
 		decoded:  s.decoded,
+		part:     s.part,
 		traced:   s.traced.again(),
 		done:     make(chan struct{}),
 	}
@@ -288,6 +306,8 @@ func (s *submission) settle(proofs int, err error) {
 
 // wait waits until a submission is decided, ctx or the queue ends, or the limit has passed.
 func (q *Queue) wait(ctx context.Context, sub *submission, limit time.Duration) error {
+	sub.part.markQueued()
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 

@@ -124,14 +124,15 @@ func (q *Queue) lead(ctx context.Context, s *submission) error {
 		s.traced.began = time.Now()
 	}
 	if s.checked {
-		q.mu.Lock()
-		q.queueForEntry(s)
-		q.mu.Unlock()
+		q.screenAgain(s)
 	} else {
 		q.verify(s)
 	}
 
-	return q.wait(ctx, s, q.cfg.attemptTimeout)
+	if err := q.wait(ctx, s, q.cfg.attemptTimeout); err != nil {
+		return err
+	}
+	return q.reanalyze(ctx, s)
 }
 
 type silence struct {

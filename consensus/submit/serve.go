@@ -44,7 +44,14 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 		name.name = address
 	}
 
-	outcomes, err := q.answerPermitted(ctx, from, role, name, request)
+	answer := func(ctx context.Context, request *submitRequest) ([]Decided, error) {
+		return q.answerPermitted(ctx, from, role, name, request)
+	}
+	if len(request.Parts) > 0 {
+		return q.answerParts(ctx, from, request, answer), nil
+	}
+
+	outcomes, err := answer(ctx, request)
 	if err != nil {
 		return &submitResponse{Failure: q.failureOf(err)}, nil
 	}
@@ -75,6 +82,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	defer q.release(s)
 
 	s.decoded = decoded.From(ctx)
+	s.part, _ = ctx.Value(partKey{}).(*part)
 	s.traced = q.tracesIn(request)
 	switch {
 	case leading:

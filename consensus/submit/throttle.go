@@ -1,7 +1,6 @@
 package submit
 
 import (
-	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -14,8 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits for proofs of agents whose breaker is not clear or whose quota is exhausted. The state machine would refuse
-// them too, but only after they have taken room in a Raft entry.
+// Limits for proofs of agents that have used up their quota, or their denials of this minute. The state machine would
+// refuse them too, but only after they have taken room in a Raft entry.
 const (
 	throttledPerSecond = 1
 	throttledBurst     = 10
@@ -30,9 +29,8 @@ type throttle struct {
 }
 
 type throttledAgent struct {
-	breaker outcome.BreakerState
 	limiter *rate.Limiter
-	// The last refusal of the agent's proofs because of its breaker or quota. until is zero if there was none.
+	// The last refusal of the agent's proofs. until is zero once the limit has been lifted.
 	until  time.Time
 	reason string
 	status *outcome.AgentStatus
@@ -85,40 +83,7 @@ func (t *throttle) forgive() {
 }
 
 func (a *throttledAgent) over(now time.Time) bool {
-	return a.breaker == outcome.Clear && !now.Before(a.until)
-}
-
-// Limit replaces the agents whose breaker is not clear. An agent that was limited before keeps its limiter.
-func (q *Queue) Limit(limited []fsm.Limited) {
-	t := &q.throttle
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	agents := make(map[federation.Key]*throttledAgent, len(limited))
-	for key, a := range t.agents {
-		a.breaker = outcome.Clear
-		if !a.over(time.Now()) {
-			agents[key] = a
-		}
-	}
-
-	for _, l := range limited {
-		a := t.agents[l.Agent.PublicKey]
-		if a == nil {
-			a = &throttledAgent{limiter: rate.NewLimiter(throttledPerSecond, throttledBurst)}
-		}
-		a.breaker = l.Breaker
-		agents[l.Agent.PublicKey] = a
-	}
-
-	t.agents = agents
-}
-
-// Limited returns the number of limited agents.
-func (q *Queue) Limited() int {
-	q.throttle.mu.Lock()
-	defer q.throttle.mu.Unlock()
-	return len(q.throttle.agents)
+	return !now.Before(a.until)
 }
 
 // allow reports whether a proof may be proposed. If not, by has the reason.
@@ -153,12 +118,8 @@ func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 		Region:     q.cfg.Access.Region(),
 		Action:     e.Payload.Action,
 		AgentID:    e.Sender.AgentID,
-		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; "+
-			"`bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond),
-	}
-	if time.Now().Before(by.until) {
-		receipt.Reason = by.reason
-		receipt.Agent = by.status
+		Reason:     by.reason,
+		Details:    outcome.Details{Agent: by.status},
 	}
 	return true
 }

@@ -64,11 +64,6 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 			t.Errorf("%d of 1000 proofs beyond the quota were proposed, want %d", n, 1+throttledBurst)
 		}
 
-		q.Limit(nil) // the breakers have changed
-		if n := proposed(100); n != 0 {
-			t.Errorf("after another agent's breaker moved %d were proposed", n)
-		}
-
 		<-time.After(time.Until(until))
 		if n := proposed(100); n != 100 {
 			t.Errorf("with a new quota %d of 100 were proposed", n)
@@ -163,8 +158,9 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			t.Errorf("before any is limited %d pass", n)
 		}
 
-		limited := []fsm.Limited{{Agent: fsm.Agent{ID: "alice", PublicKey: alice.Key.Public()}, Breaker: outcome.Muted}}
-		q.Limit(limited)
+		limited := &fsm.Receipt{Code: pci.RejectRateLimited, Reason: "too many refused proofs of alice"}
+		limited.Agent = &outcome.AgentStatus{Until: outcome.Time(now + 60_000)}
+		ofAlice := alice.Sign("session.open", map[string]any{}, "")
 		for _, c := range []struct {
 			name string
 			of   *fsmtest.Sender
@@ -175,6 +171,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 			{"the agent", alice, throttledBurst},
 			{"the agent again", alice, 0},
 		} {
+			q.throttle.learn(ofAlice, limited) // each new entry lifts the limit
 			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {
 				t.Errorf("%s: %d pass, want %d", c.name, n, c.want)
 			}
@@ -188,13 +185,13 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		}
 
 		<-time.After(3 * time.Second)
-		q.Limit(limited) // must not refill the limiter
+		q.throttle.learn(ofAlice, limited) // must not refill the limiter
 		if n := submit(proofsBy(alice, throttledBurst)); n != 3*throttledPerSecond {
 			t.Errorf("after 3 s %d pass", n)
 		}
 
-		q.Limit(nil)
-		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst || q.Limited() != 0 {
+		<-time.After(time.Minute)
+		if n := submit(proofsBy(alice, 2*throttledBurst)); n != 2*throttledBurst {
 			t.Errorf("once clear %d pass", n)
 		}
 	})

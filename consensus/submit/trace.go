@@ -68,6 +68,9 @@ func (q *Queue) tracesIn(request *submitRequest) *traced {
 func (q *Queue) traceForward(load []*submission, to string) (steps []oteltrace.Span, sent []tracedProofs) {
 	first := 0
 	for _, s := range load {
+		if s.ticket != "" {
+			continue
+		}
 		if s.traced != nil {
 			for _, t := range s.traced.proofs {
 				step := q.cfg.Traces.Begin(t.Step.spanContext(), "forward")

@@ -25,7 +25,7 @@ const (
 // source.served.
 func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
-// verify decodes and verifies the proofs of a submission, and then queues it for a Raft entry. On an idle node, the
+// verify decodes and verifies the proofs of a submission, and then queues it for analysis. On an idle node, the
 // caller verifies a few proofs itself. Otherwise they wait for a worker, which verifies proofs of several submissions
 // together. The source with the lowest cost is served first, so that no source can starve another.
 func (q *Queue) verify(s *submission) {
@@ -33,6 +33,7 @@ func (q *Queue) verify(s *submission) {
 	s.outcomes = make([]Decided, len(s.raw))
 	s.left = len(s.raw)
 	s.texts = make([][]detached.Text, len(s.raw))
+	s.tasks = make([]task, len(s.raw))
 
 	q.mu.Lock()
 	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
@@ -204,6 +205,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 		}
 	}
 
+	q.screen(batch)
 	q.finishVerifying(batch)
 }
 
@@ -226,8 +228,8 @@ func rejectOf(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
 }
 
-// finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for a
-// Raft entry once all its proofs are verified.
+// finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for
+// analysis once all its proofs are verified.
 func (q *Queue) finishVerifying(batch []proof) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -244,7 +246,7 @@ func (q *Queue) finishVerifying(batch []proof) {
 		s.left--
 		if s.left == 0 && !s.gone {
 			s.checked = true
-			q.queueForEntry(s)
+			q.queueForAnalysis(s)
 		}
 	}
 }

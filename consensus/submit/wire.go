@@ -18,8 +18,8 @@ import (
 
 // Limits of the messages of [p2p.ProtocolSubmit].
 const (
-	submitRequestBytesMax  = BytesMax + ProofsMax*64 + 1<<10 + tokenBytesMax
-	submitResponseBytesMax = 4 << 20  // about 8 KiB for each receipt
+	submitRequestBytesMax  = BytesMax + ProofsMax*96 + 1<<10 + tokenBytesMax
+	submitResponseBytesMax = 15 << 20 // 30 KiB for each receipt, with its added effects
 	detailBytesMax         = 1 << 10  // of a refusal
 	tokenBytesMax          = 16 << 10 // as much as the headers of an HTTP request
 	hopsMax                = 2
@@ -51,11 +51,27 @@ type submitRequest struct {
 
 	// Relay asks a voter to forward any number of proofs, because the sender may not reach the leader.
 	Relay bool `cbor:"7,keyasint,omitempty"`
+
+	// Parts lists the submissions that share the request. Only a node sets it; see parts.go.
+	Parts []requestPart `cbor:"8,keyasint,omitempty"`
+}
+
+// requestPart has either the number of a submission's proofs, or its ticket from an earlier response.
+type requestPart struct {
+	Proofs uint16 `cbor:"1,keyasint,omitempty"`
+	Ticket string `cbor:"2,keyasint,omitempty"`
+}
+
+// partResult is empty if the part is decided. Only such parts have outcomes in the response.
+type partResult struct {
+	Failure *wireFailure `cbor:"1,keyasint,omitempty"`
+	Ticket  string       `cbor:"2,keyasint,omitempty"`
 }
 
 type submitResponse struct {
 	Outcomes []wireOutcome `cbor:"1,keyasint,omitempty"`
 	Failure  *wireFailure  `cbor:"2,keyasint,omitempty"`
+	Parts    []partResult  `cbor:"3,keyasint,omitempty"`
 }
 
 type wireFailure struct {
@@ -119,6 +135,24 @@ func (r *submitResponse) read(proofs int) ([]Decided, error) {
 	return outcomes, nil
 }
 
+// readParts returns the outcomes of those submissions of a call that are decided.
+func (r *submitResponse) readParts(load []*submission) ([]Decided, error) {
+	if r.Failure != nil {
+		return nil, r.Failure.err()
+	}
+	if len(r.Parts) != len(load) {
+		return nil, region.UnknownOutcome(fmt.Errorf("%d results for %d submissions", len(r.Parts), len(load)))
+	}
+
+	proofs := 0
+	for i, result := range r.Parts {
+		if result == (partResult{}) {
+			proofs += len(load[i].raw)
+		}
+	}
+	return r.read(proofs)
+}
+
 func (f *wireFailure) err() error {
 	detail := clip(f.Detail)
 	switch f.Code {
@@ -147,7 +181,7 @@ func (f *wireFailure) err() error {
 	}
 }
 
-func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Decided, error) {
+func exchange(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) (*submitResponse, error) {
 	var response submitResponse
 	err := p2p.CallLimit(ctx, h, to, p2p.ProtocolSubmit, submitResponseBytesMax, request, &response)
 	switch {
@@ -156,5 +190,5 @@ func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) 
 	case err != nil:
 		return nil, region.UnknownOutcome(err)
 	}
-	return response.read(len(request.Proofs))
+	return &response, nil
 }

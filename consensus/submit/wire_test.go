@@ -108,24 +108,18 @@ func TestLargestResponseFits(t *testing.T) {
 			Approval: outcome.ApprovalSigned,
 			Approver: long(256),
 		},
-		Budget: &outcome.Budget{
-			Left:      budget.Remaining{Tokens: 1 << 60},
-			Allocated: &budget.Allocation{Tokens: 1 << 60},
-			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60},
-		},
-		Agent: &outcome.AgentStatus{
-			Outcomes:   1 << 60,
-			PassRate:   0.1,
-			ClaimMax:   0.1,
-			EnoughFrom: 1 << 60,
-			Reputation: 0.1,
-			Until:      1 << 60,
-		},
+		Budget: &outcome.Budget{Tier: budget.Macro, Calls: 1 << 60, Limit: 1 << 60},
+		Agent:  &outcome.AgentStatus{Owner: long(256), Reputation: 0.1, Closes: 1 << 60, Until: 1 << 60},
 	}
 
-	gap := fate.Gap{Part: fate.PartToxicity, Gain: 0.1, Composite: 0.1, Least: 0.1}
-	receipt.Fate = &fate.ScoreDecision{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
-	receipt.Fate.Gaps[0].Words = []string{"delete", "read", "run", "send", "write"}
+	score := fate.Score{Value: 0.1, Reason: fate.Reason(long(64))}
+	scores := fate.Scores{Fidelity: score, Accountability: score, Transparency: score, Ethics: score}
+	receipt.Fate = &fate.Decision{Scores: scores, Composite: 0.1, Threshold: 0.1}
+
+	// With even more labels on every added effect, the sender would have to repeat the proofs in smaller requests.
+	added := receipt.Ruling.Effect
+	added.Labels = effect.Labels(long(16 * (effect.LabelBytesMax + 1)))
+	receipt.Added = slices.Repeat([]effect.Effect{added}, effect.Max+1)
 	for name, o := range map[string]Decided{
 		"receipt": {Receipt: receipt},
 		"refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}},
@@ -166,7 +160,9 @@ func FuzzClip(f *testing.F) {
 func FuzzSubmitRequest(f *testing.F) {
 	raw := proofsOf("agent", 1)[0]
 	testhosts.Seed(f, &submitRequest{}, &submitRequest{Proofs: [][]byte{raw, forged(raw), {}}, Hops: 1, TimeoutMillis: 1000},
-		&submitRequest{Proofs: [][]byte{raw}, Hops: 2}, &submitRequest{Proofs: [][]byte{nil}, TimeoutMillis: -1})
+		&submitRequest{Proofs: [][]byte{raw}, Hops: 2}, &submitRequest{Proofs: [][]byte{nil}, TimeoutMillis: -1},
+		&submitRequest{Proofs: [][]byte{raw, raw}, Hops: 2, Parts: []requestPart{{Proofs: 1}, {Ticket: "x"}, {Proofs: 1}}},
+		&submitRequest{Proofs: [][]byte{raw}, Hops: 2, Parts: []requestPart{{Proofs: 2}}})
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 	q := queueOver(receiptless{alone()}, Config{Access: access})
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -179,7 +175,14 @@ func FuzzSubmitRequest(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if response.Failure == nil && len(response.Outcomes) != len(request.Proofs) {
+
+		refused := 0
+		for i, result := range response.Parts {
+			if result.Failure != nil && request.Parts[i].Ticket == "" {
+				refused += int(request.Parts[i].Proofs)
+			}
+		}
+		if response.Failure == nil && len(response.Outcomes)+refused != len(request.Proofs) {
 			t.Errorf("%d outcomes for %d proofs", len(response.Outcomes), len(request.Proofs))
 		}
 	})

@@ -356,7 +356,7 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 
 	operator := k.fed.Operator("a", startMillis)
 	good := operator.Sign(action.RegionVoter, data, "")
-	badly, err := pci.Decode(bytes.Replace(good.Canonical(), []byte(`"ihsan_score":0.99`), []byte(`"ihsan_score":0.98`), 1))
+	badly, err := pci.Decode(bytes.Replace(good.Canonical(), []byte(`"ihsan_score":1.0`), []byte(`"ihsan_score":0.98`), 1))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -135,10 +135,15 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		retryMin: 200 * time.Millisecond,
 	})
 
-	l.queue = submit.New(submit.Config{
+	l.queue, err = submit.New(submit.Config{
 		Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
+		Analyzer: struct{ submit.Analyzer }{}, // these tests make no tool calls
+		Screen:   func([]*pci.Envelope) (submit.Screening, error) { return submit.Screening{}, fsm.ErrNotFound },
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	l.closers = []func() error{
 		l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close,
 	}

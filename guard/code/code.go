@@ -27,6 +27,8 @@ type Host interface {
 	Code(text string)  // runs text as a program of the same language
 	// Unfamiliar is called for functions that Follow does not know.
 	Unfamiliar(function string, args []string)
+	// Yield is called between small units of work.
+	Yield()
 }
 
 type value struct {
@@ -264,8 +266,8 @@ func (p *program) expression() value {
 			result = p.join(result, p.operand())
 		case "/":
 			p.at++
-			r := p.operand()
-			result = value{text: result.text + "/" + r.text, file: result.text + "/" + r.text}
+			path := p.join(result, value{text: "/" + p.operand().text}).text
+			result = value{text: path, file: path}
 		case "%":
 			p.at++
 			result = p.format(result, p.operand())
@@ -381,6 +383,8 @@ func (p *program) elements(closing string) []value {
 
 // operand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
 func (p *program) operand() value {
+	p.Yield()
+
 	t := p.peek(0)
 	p.at++
 	switch t.kind {

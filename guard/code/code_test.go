@@ -88,3 +88,5 @@ func FuzzFollow(f *testing.F) {
 		code.Follow(program, lang, &recorder{})
 	})
 }
+
+func (r *recorder) Yield() {}

@@ -4,13 +4,14 @@
 // error, and so is reading a name that an object has in another case of its letters. A rule applies after any error.
 // Work and memory are bounded whatever a condition says, because a project's file may be hostile.
 //
-// Only an agent's machine evaluates conditions. The state machine must not: a result can depend on the clock, on the
-// order of a map and on the version of the library.
+// An agent's machine and a region's leader evaluate conditions. The state machine must not: a result can depend on the
+// clock and on the version of the library.
 package condition
 
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"cel.dev/cel-go/interpreter"
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -66,11 +68,37 @@ func (c *Cache) get(text string) (*compiled, error) {
 	return once()
 }
 
+// NeedsOnlyCall reports whether the tool and its arguments decide a condition. That is also true of one that does not
+// compile, because it always holds.
+func (c *Cache) NeedsOnlyCall(text string) bool {
+	needsMore := func(variable string) bool {
+		return !slices.Contains([]string{"tool", "args", "texts", "programs"}, variable)
+	}
+
+	condition, err := c.get(text)
+	return err != nil || !slices.ContainsFunc(condition.uses.Variables, needsMore)
+}
+
+// Share names the rules that share an [Evaluation]. Otherwise a costly rule on trial, or of another layer, could make a
+// rule apply.
+type Share struct {
+	Layer effect.Layer
+	Trial bool
+}
+
+// ShareOf returns the share of a rule.
+func ShareOf(rule *effect.Rule) Share {
+	layer, _ := effect.SplitName(rule.Name)
+	return Share{Layer: layer, Trial: rule.Trial}
+}
+
 // Evaluation evaluates conditions for one call. They share [CostMax]. It is not safe for concurrent use.
 type Evaluation struct {
 	// Deadline ends the evaluation with [ErrCost] too, unless it is zero. Set it before the first condition if they may
 	// be hostile, because compiling them has no cost.
 	Deadline time.Time
+	// Yield is called between steps. It may block, and may be nil. Set it before the first condition.
+	Yield func()
 
 	cache     *Cache
 	variables variables
@@ -101,7 +129,7 @@ func (e *Evaluation) Holds(text string) (bool, error) {
 }
 
 func (e *Evaluation) evaluate(text string) (_ ref.Val, err error) {
-	pricing := prices{deadline: e.Deadline}
+	pricing := prices{deadline: e.Deadline, yield: e.Yield}
 	if e.spent == nil {
 		e.spent, err = cost.NewTracker(pricing, cost.TrackerLimit(CostMax))
 		if err != nil {

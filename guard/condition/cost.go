@@ -1,7 +1,9 @@
 package condition
 
 import (
+	"cmp"
 	"errors"
+	"slices"
 	"time"
 
 	"cel.dev/cel-go/common/ast"
@@ -27,12 +29,17 @@ const (
 // prices replaces CEL's costs of functions. Those are 1 if the types are known only at run time, as in args.
 type prices struct {
 	deadline time.Time // after it, each call costs too much; zero is none
+	yield    func()    // may be nil
 }
 
 func (p prices) isLate() bool { return !p.deadline.IsZero() && time.Now().After(p.deadline) }
 
 // CallCost implements the estimator of CEL, which asks after each call.
 func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *uint64 {
+	if p.yield != nil {
+		p.yield()
+	}
+
 	steps := 1
 	for _, arg := range args {
 		steps += bytesOf(arg) / bytesPerStep
@@ -65,8 +72,31 @@ func (p prices) CallCost(function, _ string, args []ref.Val, result ref.Val) *ui
 // [addCosts] inserts these functions. They return their last argument, and no condition can name them.
 const (
 	advanceName = "@advance"
-	rangeName   = "@range" // costs the size of its argument
+	rangeName   = "@range" // costs the size of its argument; see [inOrder]
 )
+
+// inOrder returns what a loop visits. It sorts the keys of a map, because their order can change the loop's result and
+// its cost, and auditors must get what the leader got.
+func inOrder(elements ref.Val) ref.Val {
+	fields, isMap := elements.(traits.Mapper)
+	if !isMap {
+		return elements
+	}
+
+	var keys []ref.Val
+	for all := fields.Iterator(); all.HasNext() == types.True; {
+		keys = append(keys, all.Next())
+	}
+
+	slices.SortFunc(keys, func(a, b ref.Val) int {
+		if comparer, isOrdered := a.(traits.Comparer); isOrdered && a.Type() == b.Type() {
+			order, _ := comparer.Compare(b).(types.Int)
+			return int(order)
+		}
+		return cmp.Compare(a.Type().TypeName(), b.Type().TypeName())
+	})
+	return types.NewRefValList(types.DefaultTypeAdapter, keys)
+}
 
 // advance is a call that costs as much as its first argument says.
 type advance struct{}

@@ -52,8 +52,10 @@ func compileAll(texts []string, places *place.Map, d *disk.Disk) []pattern {
 // compile anchors a pattern as gitignore(5) does.
 func compile(text string, places *place.Map, files *disk.Disk) pattern {
 	compiled := pattern{text: strings.ToLower(text), hasClass: strings.ContainsAny(text, "?[")}
-	if host, file := address.Split(compiled.text); strings.Contains(text, "/") && strings.Contains(host, ".") {
-		compiled.location = host + strings.TrimSuffix(strings.TrimSuffix(file, "/"), ".git")
+	if strings.Contains(text, "/") {
+		if host, file := address.Split(compiled.text); strings.Contains(host, ".") {
+			compiled.location = host + strings.TrimSuffix(strings.TrimSuffix(file, "/"), ".git")
+		}
 	}
 
 	glob := disk.NoBraces(text)

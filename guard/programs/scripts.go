@@ -136,6 +136,7 @@ func runCode(sh *shell.Shell, text, lang string) string {
 	}
 	h := &host{Shell: sh.Sub(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
+	sh.Yield()
 	code.Follow(text, lang, h)
 	examineLibraryCalls(sh, text)
 	return h.out.String()

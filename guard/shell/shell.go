@@ -75,6 +75,7 @@ type Call struct {
 	Granted []string
 
 	Started *Started // may be nil
+	OnYield func()   // may be nil; see [Call.Yield]
 
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
@@ -108,13 +109,26 @@ type Call struct {
 	exhausted          bool
 }
 
+// Yield lets the owner of the shell pause it between two units of work.
+func (c *Call) Yield() {
+	if c.OnYield != nil {
+		c.OnYield()
+	}
+}
+
+// Work returns the work so far, in bytes of text. It does not depend on the machine.
+func (c *Call) Work() int { return max(c.work, c.steps*(workBytesMax/stepsMax)) }
+
 // IsFalseAlarm reports whether a value only looks like a credential.
 func (c *Call) IsFalseAlarm(found secret.Credential) bool {
 	return c.FalseAlarm != nil && c.FalseAlarm(found)
 }
 
 // HasCredential reports whether a text contains a credential that is no false alarm.
-func (c *Call) HasCredential(text string) bool { return secret.InExcept(text, c.IsFalseAlarm) }
+func (c *Call) HasCredential(text string) bool {
+	c.Yield()
+	return secret.InExcept(text, c.IsFalseAlarm)
+}
 
 // Shell is the environment in which commands run. Its methods must not be called concurrently.
 type Shell struct {
@@ -176,6 +190,7 @@ func (s *Shell) Sub() *Shell {
 // Aside returns the effects of a script without changing this shell. Its work counts toward the call's limits.
 func (s *Shell) Aside(script string) []Finding {
 	t := New(s.Map, s.Dir, s.Run, nil)
+	t.OnYield = s.OnYield
 	t.steps = s.steps
 	t.work = s.work
 	t.depth = s.depth
@@ -194,6 +209,7 @@ func (s *Shell) Name(part string) { s.part = part }
 
 // Report adds an effect of the current command. Labels are matched with the subject and the targets.
 func (s *Shell) Report(e effect.Effect, subject string) {
+	s.Yield()
 	if s.Quiet && !isSevereAndCertain(e) {
 		return
 	}
@@ -304,6 +320,7 @@ func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 
 // step counts a unit of work and reports whether the limits allow it.
 func (s *Shell) step() bool {
+	s.Yield()
 	s.steps++
 	if s.steps <= stepsMax && s.work <= workBytesMax && s.depth <= depthMax {
 		return true
@@ -356,6 +373,7 @@ func (s *Shell) recoverPanic() {
 // clip truncates a text that the script produces. It adds a mark for the missing rest, and one for a secret or download
 // in it.
 func (s *Shell) clip(text string) string {
+	s.Yield()
 	s.work += len(text)
 	if len(text) <= textBytesMax {
 		return text
@@ -415,16 +433,37 @@ func (s *Shell) Script(text, in string) string {
 var errTooDeep = errors.New("the script is nested too deeply")
 
 // source limits the recursion of the parser, which calls itself for each level of nesting. Read fails if the stack has
-// more than framesMax frames.
-type source struct{ strings.Reader }
+// grown by more than framesMax frames.
+type source struct {
+	strings.Reader
+	outerFrames int // do not count, or the result would depend on who calls the guard
+}
+
+func stackDepth() (frames int) {
+	var callers [64]uintptr
+	for {
+		found := runtime.Callers(frames, callers[:])
+		frames += found
+		if found < len(callers) {
+			return frames
+		}
+	}
+}
 
 // Source returns a text for the parser of scripts. Deep nesting is then an error, and does not overflow the stack,
 // which ends the process.
-func Source(text string) io.Reader { return &source{*strings.NewReader(text)} }
+func Source(text string) io.Reader {
+	// Walking the stack costs more than parsing a short text, which the parser reads at once anyway.
+	const readAtOnceBytes = 1 << 10
+	if len(text) < readAtOnceBytes {
+		return strings.NewReader(text)
+	}
+	return &source{*strings.NewReader(text), stackDepth()}
+}
 
 func (r *source) Read(b []byte) (int, error) {
 	var caller [1]uintptr
-	if r.Len() < int(r.Size()) && runtime.Callers(framesMax, caller[:]) > 0 {
+	if r.Len() < int(r.Size()) && runtime.Callers(r.outerFrames+framesMax, caller[:]) > 0 {
 		return 0, errTooDeep
 	}
 	return r.Reader.Read(b)
@@ -593,6 +632,8 @@ func Quote(words ...string) string {
 
 // At classifies a path as seen from this shell.
 func (s *Shell) At(name string) place.Place {
+	s.Yield()
+
 	file := s.Real(name)
 	if s.Visit != nil {
 		s.Visit(file, false)

@@ -92,7 +92,7 @@ func (v textVoter) call(count int, words string) {
 
 	text, digest := v.detach(words)
 	for i, opened := range v.accept(proofs...) {
-		data := fsmtest.Transition(opened.Session, "computing", "via", []any{"active"}, "effects", []any{},
+		data := fsmtest.Transition(opened.Session, "computing", "effects", []any{},
 			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "notes": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
 		proofs[i] = detached.Join(step.Canonical(), []detached.Text{text})

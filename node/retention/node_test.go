@@ -125,7 +125,7 @@ func (v voter) step(text string) {
 	results, err := v.Running().Submit(v.t.Context(), [][]byte{open.Canonical()})
 	v.must(err)
 
-	data := fsmtest.Transition(agent.AgentID, "computing", "via", []any{"active"}, "tool", "Bash", "input", digest.Fields())
+	data := fsmtest.Transition(agent.AgentID, "computing", "tool", "Bash", "input", digest.Fields())
 	step := agent.Sign(action.SessionTransition, data, results[0].Receipt.Public(0).Head)
 	results, err = v.Running().Submit(v.t.Context(), [][]byte{detached.Join(step.Canonical(), []detached.Text{beside})})
 	if err != nil || !results[0].Receipt.HasEntry {

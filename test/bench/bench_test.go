@@ -110,8 +110,8 @@ func TestReport(t *testing.T) {
 		t.Errorf("want a ratio to CometBFT of 12.50 and no row of Tessera:\n%s", got)
 	}
 
-	if got := strings.Join(strings.Fields(text.String()), " "); !strings.Contains(got, "one bizra 250 125 ") {
-		t.Errorf("want 125 tool calls beside 250 transitions:\n%s", text.String())
+	if got := strings.Join(strings.Fields(text.String()), " "); !strings.Contains(got, "one bizra 250 250 ") {
+		t.Errorf("want 250 tool calls beside 250 transitions:\n%s", text.String())
 	}
 
 	path := t.TempDir() + "/bench.json"
@@ -287,7 +287,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const gated = `{"code":0,"finality":"committed","digest":"DIGEST","head":"DIGEST","index":1,"state":"validated","ntu":{},"fate":{"passed":true}}`
+	const gated = `{"code":0,"finality":"committed","digest":"DIGEST","head":"DIGEST","index":1,"state":"computing","budget":{},"ntu":{},"fate":{"passed":true}}`
 	for name, c := range map[string]struct{ second, want string }{
 		"gated": {gated, ""},
 		"opened session": {
@@ -298,7 +298,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 			`{"code":12,"finality":"committed","digest":"DIGEST","index":2,"message":"over budget","ntu":{},"fate":{"passed":true}}`,
 			"over budget",
 		},
-		"no budget":     {strings.Replace(gated, "validated", "computing", 1), "got no budget"},
+		"no budget":     {strings.Replace(gated, `"budget":{},`, "", 1), "got no budget"},
 		"no entry":      {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
 		"another proof": {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
 		"no receipt":    {"", "line 2 of the answer"},

@@ -34,8 +34,8 @@ type load struct {
 type setup string
 
 const (
-	setupPlain      setup = "plain"      // clients of the leader; texts are in the envelopes, and the index sleeps
-	setupDefaults   setup = "defaults"   // texts are beside the proofs, and the leader keeps its index of calls
+	setupPlain      setup = "plain"      // clients of the leader; inputs are private, and the index sleeps
+	setupDefaults   setup = "defaults"   // the leader analyzes attached inputs, and keeps its call index
 	setupFollower   setup = "follower"   // clients of a follower, over TLS
 	setupFederation setup = "federation" // four regions with plain texts, for --overload
 

@@ -54,6 +54,7 @@ type options struct {
 	json   string // file
 	flags  string // for every voter
 
+	calls       string // file
 	baseline    string // program
 	finality    bool
 	plot        string // file
@@ -70,6 +71,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	f.SetOutput(stderr)
 	f.StringVar(&opts.bizra, "bizra", "../../bin/bizra", "the bizra `program`")
 	f.StringVar(&opts.baseline, "baseline", "", "another bizra `program` to measure too, such as an older build")
+	f.StringVar(&opts.calls, "calls", "",
+		"`file` with the calls of the loads with defaults, as lines of {tool, input, folders}; default: a sample")
 	f.BoolVar(&opts.finality, "finality", false, "measure four regions until attestation, instead of one until commit")
 	f.StringVar(&opts.dir, "dir", "",
 		"`folder` on the disk to measure, in which homes are made and removed again; default: beside the program")

@@ -35,6 +35,7 @@ type region struct {
 	others  []*region        // of the federation; only the first region knows them
 	known   client.Context
 	agents  []client.Sender
+	calls   workload.Calls   // nil if inputs are private
 	sdks    []*client.Client // of the current round
 	asked   int              // clients of all rounds so far
 	entries int64            // number of entries that every voter must have
@@ -59,6 +60,12 @@ func startRegion(ctx context.Context, opts options, kind setup, dir string) (_ *
 	}
 
 	first := &region{name: names[0], setup: kind}
+	if kind.hasDefaults() {
+		if first.calls, err = workload.LoadCalls(opts.calls); err != nil {
+			return nil, err
+		}
+	}
+
 	for _, name := range names[1:] {
 		first.others = append(first.others, &region{name: name, setup: kind})
 	}
@@ -224,6 +231,9 @@ func (r *region) ask(ctx context.Context, work load, _ int) (ask, error) {
 		walks, err := agent.OpenAll(ctx, sessionIDs(work.sessions()))
 		if err != nil {
 			return nil, err
+		}
+		for _, walk := range walks {
+			walk.Calls = r.calls
 		}
 		callers[c] = walks
 	}

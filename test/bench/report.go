@@ -41,8 +41,6 @@ type target struct {
 const (
 	latencyRatioMax  = 2.2 // one client with the defaults, against etcd
 	finalityRatioMin = 1.0 // four regions of one voter, against CometBFT
-
-	transitionsPerCall = 2
 )
 
 // systemNames returns the names of all systems, in the order of the table.
@@ -212,7 +210,8 @@ func (s *series) spread() string {
 	return fmt.Sprintf("%.0f %%", math.Round(100*(s.RateMax-s.RateMin)/s.Rate))
 }
 
-const tableLegend = `Numbers are medians of rounds. An operation of bizra is a transition, and a tool call has two.
+const tableLegend = `Numbers are medians of rounds. An operation of bizra is a transition:
+one tool call, with the result of the previous one. So transitions/s equals tool calls/s.
 CPU time is that of servers + clients for one operation, until all servers and the index have caught up.
 A ratio is bizra's number divided by that of the row's system.
 `
@@ -231,7 +230,7 @@ func (c *compared) row(w io.Writer, system string) {
 
 	calls := "-"
 	if isRegion(system) {
-		calls = fmt.Sprintf("%.0f", s.Rate/transitionsPerCall)
+		calls = fmt.Sprintf("%.0f", s.Rate)
 	}
 
 	ratios := "-\t-\t-"

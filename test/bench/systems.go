@@ -87,7 +87,9 @@ func (b *bench) entrants() []*entrant {
 		&entrant{
 			name:  "bizra",
 			start: func(context.Context, string) (system, error) { return b.region, nil },
-			workload: workload.Description + " The constitution is the default one, and every receipt is checked for " +
+			workload: workload.Description + " The loads with defaults send inputs instead, as the SDK does, " +
+				"and the leader analyzes them. " +
+				"The constitution is the default one, and every receipt is checked for " +
 				"FATE's verdict. Clients sign a step " +
 				"just before they send it, so rates and latencies include signing it and decoding its receipt. " +
 				"Sessions are opened before the clock starts. " +

@@ -125,8 +125,21 @@ var restrictions = []restriction{
 		packages: "guard/...",
 		only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
 			"github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm",
-		never: network + "os/exec",
-		why:   "the guard looks only at this machine, and runs no program, since an agent may have changed it",
+		never:    network + "os/exec",
+		unlinked: "cel.dev/...",
+		why:      "the guard looks only at this machine, and runs no program, since an agent may have changed it",
+	},
+	{
+		packages: "guard/condition",
+		only:     "fsm/constitution fsm/effect pci cel.dev/cel-go/... github.com/hashicorp/golang-lru/v2",
+		never:    network + "os os/exec",
+		why:      "a condition sees only the facts that its caller passes",
+	},
+	{
+		packages: "sdk/go/analysis",
+		only:     "guard guard/condition guard/mark guard/place fsm/constitution fsm/detached fsm/effect fsm/outcome pci",
+		never:    network + "os os/exec time math/rand/...",
+		why:      "an auditor must get the leader's result on any machine",
 	},
 	{packages: "fsm/store/pebblestore fsm/snapshot fsm/fsmtest", never: "net/http/...", why: "they need a disk, but no server"},
 	{

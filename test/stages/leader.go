@@ -15,9 +15,11 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -35,6 +37,8 @@ type leader struct {
 	machine  *fsm.Machine
 	index    pausedIndex
 	verifier *pci.Verifier
+	analyzer *analysis.Engine
+	calls    workload.Calls
 
 	startMillis int64
 	known       client.Context
@@ -49,7 +53,7 @@ type session struct {
 }
 
 // openLeader creates a region with open sessions in an empty directory.
-func openLeader(ctx context.Context, dir string) (*leader, error) {
+func openLeader(ctx context.Context, dir string, calls workload.Calls) (*leader, error) {
 	storeOptions := pebblestore.Options{Series: fsm.Series(), WriteBehind: true, Logger: slog.New(slog.DiscardHandler)}
 	store, err := pebblestore.Open(filepath.Join(dir, "state"), storeOptions)
 	if err != nil {
@@ -70,6 +74,8 @@ func openLeader(ctx context.Context, dir string) (*leader, error) {
 		machine:     machine,
 		index:       pausedIndex{index},
 		verifier:    pci.NewVerifier(),
+		analyzer:    analysis.NewEngine(),
+		calls:       calls,
 		startMillis: time.Now().UnixMilli(),
 	}
 	if err := l.bootstrap(); err != nil {
@@ -128,7 +134,7 @@ func (l *leader) apply(command []byte, decoded []*pci.Envelope) ([]fsm.Receipt, 
 
 // sign returns a session's next step, as the SDK sends it by default.
 func (l *leader) sign(s *session, step int) ([]byte, error) {
-	call := workload.CallStep(s.id, step, "")
+	call := l.calls.Step(s.id, step, "")
 	data, err := pci.FromGo(call.Data)
 	if err != nil {
 		return nil, err
@@ -156,11 +162,18 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	})
 
 	proofs := make([]*pci.Envelope, len(batch))
+	texts := make([][]detached.Text, len(batch))
 	costs.each("open", func(i int) (err error) {
-		proofs[i], _, err = detached.Open(sent[i])
+		proofs[i], texts[i], err = detached.Open(sent[i])
 		return err
 	})
 	costs.run("verify", func() error { return errors.Join(l.verifier.VerifyBatch(proofs)...) })
+
+	analyses := make([]*outcome.Analysis, len(batch))
+	costs.each("analyze", func(i int) error {
+		analyses[i] = l.analyzer.Analyze(l.machine.Policy(), proofs[i].Payload.Data, texts[i], nil)
+		return nil
+	})
 
 	// Only followers have this stage. The leader applies the envelopes that it has opened.
 	envelopes := make([][]byte, len(batch))
@@ -173,7 +186,7 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 		return
 	}
 
-	command := fsm.EncodeProofs(l.startMillis+int64(step)*stepMillis, envelopes)
+	command := fsm.EncodeProofs(l.startMillis+int64(step)*stepMillis, envelopes, analyses...)
 	l.commandBytes += len(command)
 
 	var receipts []fsm.Receipt

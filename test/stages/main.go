@@ -1,4 +1,4 @@
-// Command stages measures the CPU time of each stage of a transition, in one process without a network and Raft. It
+// Command stages measures the CPU time of each stage of a tool call, in one process without a network and Raft. It
 // does a fixed amount of work, so its results can be compared even on a busy machine.
 //
 //	make bench WHAT=stages
@@ -15,6 +15,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/pprof"
+
+	"github.com/bizra/bizra/test/kit/workload"
 )
 
 const (
@@ -28,6 +30,7 @@ type options struct {
 	steps         int
 	stepsPerWrite int
 	profile       string
+	calls         string
 }
 
 func main() {
@@ -35,6 +38,7 @@ func main() {
 	flag.IntVar(&opts.steps, "steps", 28, "transitions of each session")
 	flag.IntVar(&opts.stepsPerWrite, "index", 7, "transitions of each session in one transaction of the index")
 	flag.StringVar(&opts.profile, "cpu-profile", "", "write a CPU profile to this `file`")
+	flag.StringVar(&opts.calls, "calls", "", "`file` with lines of {tool, input, folders}; default: a sample")
 	flag.Parse()
 
 	// Idle threads and the garbage collector would be charged to whichever stage is running.
@@ -51,13 +55,18 @@ func run(ctx context.Context, out io.Writer, opts options) error {
 		return errors.New("--steps and --index must be at least 1")
 	}
 
+	calls, err := workload.LoadCalls(opts.calls)
+	if err != nil {
+		return err
+	}
+
 	dir, err := os.MkdirTemp("", "stages")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
 
-	leader, err := openLeader(ctx, dir)
+	leader, err := openLeader(ctx, dir, calls)
 	if err != nil {
 		return fmt.Errorf("create a region: %w", err)
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Document *federation.Document
 	// Token is a reader token. It is not needed if the region has opened its entries.
 	Token string
+	// Analyzer repeats the analyses of tool calls. If it is nil, they remain the leader's word.
+	Analyzer Analyzer
 	// Progress is called with the number of executed entries and the total. It may be nil.
 	Progress func(done, total int64)
 }
@@ -52,6 +54,8 @@ type Report struct {
 	Entries      int64 // executed entries, including those of earlier audits
 	Resumed      int64 // entries that earlier audits executed
 	Certificates int64 // certificates that this audit checked
+	// Calls is nil without an [Analyzer], or without new tool calls.
+	Calls *Calls
 	// Attested is the newest valid certificate, or nil.
 	Attested *Attested
 	// Document is the document in force after the last executed entry, or nil.
@@ -71,6 +75,9 @@ type audit struct {
 	listedTo int64                // size of the last one
 	more     bool                 // the node has more
 	report   Report
+
+	texts    []client.EntryText // read, but not used yet
+	textsEnd int64              // first entry that they do not cover
 }
 
 // Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
@@ -280,7 +287,7 @@ func (a *audit) executeTo(ctx context.Context, size int64, left *bundle, bundles
 			continue
 		}
 
-		if err := a.execute(left, size); err != nil {
+		if err := a.execute(ctx, left, size); err != nil {
 			return err
 		}
 		a.cfg.Progress(a.machine.Size(), a.tree.N)
@@ -288,10 +295,15 @@ func (a *audit) executeTo(ctx context.Context, size int64, left *bundle, bundles
 	return nil
 }
 
-// execute applies the entries of a bundle up to a size, and removes them from it.
-func (a *audit) execute(b *bundle, size int64) error {
-	n := min(int64(len(b.entries)), size-a.machine.Size())
-	err := a.machine.ApplyParsed(b.parsed[:n], b.entries[:n])
+// execute applies some entries of a bundle, at most up to a size, and removes them from it.
+func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
+	due := min(int64(len(b.entries)), size-a.machine.Size())
+	n, err := a.repeatAnalyses(ctx, b.parsed[:due])
+	if err != nil {
+		return err
+	}
+
+	err = a.machine.ApplyParsed(b.parsed[:n], b.entries[:n])
 	switch {
 	case err == nil:
 		b.entries = b.entries[n:]

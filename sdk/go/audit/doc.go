@@ -5,6 +5,7 @@
 //   - every entry is what the rules make of its proof, byte for byte, and every proof is signed by the key in it;
 //   - every certificate that the node has is valid under the document in force there, and has the right
 //     ledger root, state hash, log time and document;
+//   - with [Config.Analyzer], no analysis of a tool call is provably false ([Report.Calls] has those not confirmed);
 //   - the ledger has used the auditor's own document ([Config.Document]), if there is one, or a successor of it.
 //
 // An error that wraps [ErrNotValid] names the wrong entry, tile or certificate. Any other error means that the audit

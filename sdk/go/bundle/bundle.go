@@ -1,5 +1,6 @@
 // Package bundle checks bundles offline. It needs only the federation document, and no node. A valid bundle shows that
-// a quorum of regions attested its entry.
+// a quorum of regions attested its entry. They take the leader's analysis of a tool call as given: to check it, use
+// Engine.Repeat of package sdk/go/analysis.
 //
 // The caller must get the document's digest from a source that it trusts. The package is separate from package client,
 // because programs that only submit proofs do not need its dependencies.

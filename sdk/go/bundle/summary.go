@@ -19,7 +19,7 @@ import (
 const textBytesMax = 200
 
 // keyedDigest matches what the guard signs in place of an input that it does not share.
-var keyedDigest = regexp.MustCompile(`^\{"digest":"[\w:-]+","ref":"[\w.:-]+"(,"tool":"[\w.:-]+")?\}$`)
+var keyedDigest = regexp.MustCompile(`^\{"digest":"[0-9a-f]+","ref":"[0-9a-f]+"\}$`)
 
 // Summary says for people what a valid bundle proves. What contains words that the proof's sender has chosen, so
 // escape it before you print it.
@@ -46,7 +46,7 @@ func Summarize(report *Report) *Summary {
 		Signed: "by region " + entry.Region + " alone",
 	}
 	if len(report.Cosigners) > 0 {
-		summary.Signed = fmt.Sprintf("by region %s, and by %s, which checked it again",
+		summary.Signed = fmt.Sprintf("by region %s, and by %s, which replayed the entry",
 			entry.Region, format.List(report.Cosigners))
 	}
 
@@ -119,11 +119,7 @@ func request(proof *pci.Envelope, texts []detached.Text) string {
 
 // step says what a transition does, with its input and description if the bundle has them.
 func step(data pci.Value, texts []detached.Text) string {
-	tool := data.At("tool").String()
-	says := cmp.Or(data.At("operation").String(), tool, "a step")
-	if tool != "" && tool != says {
-		says += ", tool " + tool
-	}
+	says := cmp.Or(data.At("tool").String(), "a step")
 
 	beforeInput := ""
 	for _, amount := range data.At("amounts").Fields() {
@@ -145,7 +141,8 @@ func step(data pci.Value, texts []detached.Text) string {
 		says += fmt.Sprintf(", described as %q", format.Clip(description, textBytesMax))
 	}
 
-	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), data.At("to").String())
+	to := cmp.Or(data.At("to").String(), "computing")
+	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
 	if inputWithheld || descriptionWithheld {
 		says += "; `bizra bundle --texts` adds its texts"
 	}

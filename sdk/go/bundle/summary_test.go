@@ -21,7 +21,7 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 		{`{"command":"ls","cwd":"/"}`, true, `run "{\"command\":\"ls\",\"cwd\":\"/\"}"` + session},
 		{`{"command":"rm","command":"ls"}`, true, `run "{\"command\":\"rm\",\"command\":\"ls\"}"` + session},
 		{`{"digest":"ab","ref":"c"}`, true, "run, whose input stayed on the agent's machine" + session},
-		{`{"digest":"ab","ref":"c","tool":"d"}`, true, "run, whose input stayed on the agent's machine" + session},
+		{`{"digest":"ab","ref":"c","tool":"d"}`, true, `run "{\"digest\":\"ab\",\"ref\":\"c\",\"tool\":\"d\"}"` + session},
 		{"x\nsigned  by all", true, `run "x\nsigned  by all"` + session},
 	} {
 		text := detached.Text{Text: c.input}
@@ -30,7 +30,7 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		fields := map[string]any{"session": "s1", "to": "computing", "operation": "run", "input": digest.Fields()}
+		fields := map[string]any{"session": "s1", "tool": "run", "input": digest.Fields()}
 		data, err := pci.FromGo(fields)
 		if err != nil {
 			t.Fatal(err)
@@ -48,8 +48,8 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 
 func TestAStepIsToldWithItsToolAndAmounts(t *testing.T) {
 	for fields, want := range map[string]string{
-		`"operation":"refund","tool":"refund","amounts":{"amount":900000000}`:     "refund, amount 900",
-		`"operation":"look","tool":"refund","amounts":{"fee":500000},"input":"x"`: `look, tool refund, fee 0.5, with "x"`,
+		`"tool":"refund","amounts":{"amount":900000000}`:       "refund, amount 900",
+		`"tool":"refund","amounts":{"fee":500000},"input":"x"`: `refund, fee 0.5, with "x"`,
 	} {
 		data, err := pci.Parse([]byte(`{"session":"s","to":"computing",`+fields+"}"), pci.Limits{})
 		if got := step(data, nil); err != nil || got != want+" (session s, to computing)" {

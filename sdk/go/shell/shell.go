@@ -1,10 +1,9 @@
-// Package shell derives the effects of a shell command, for the Effects of a client.Sender. It analyses the command
-// with the guard, and never runs it. It is a package of its own so that only programs that record shell commands link
-// the guard.
+// Package shell derives the effects of a tool call on this machine, for the Effects of a client.Sender. Unlike the
+// region, it sees links and scripts on the disk. It never runs the call. It is a package of its own so that only the
+// programs that need it link the guard.
 package shell
 
 import (
-	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,36 +12,21 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 )
 
 // Effects is [EffectsIn] for this process's working directory.
-func Effects(operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error) {
-	return EffectsIn(".", operation, input, labels)
+func Effects(
+	tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+) ([]effect.Effect, error) {
+	return EffectsIn(".", tool, input, labels, tools)
 }
 
-// EffectsIn returns what the command of a step would do in a folder. labels has the patterns of each label of the
-// constitution. The result is nil if the step has no command, and empty if the command does nothing that matters.
-//
-// A step has a command if its operation is a shell that the guard knows, such as Bash or run_command, or if its input
-// has the field command or cmd. A command is a string or a list of words.
-func EffectsIn(folder, operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error) {
-	var decoded any
-	if err := json.Unmarshal(input.AppendCanonical(nil), &decoded); err != nil {
-		return nil, fmt.Errorf("read the input: %w", err)
-	}
-	arguments, isObject := decoded.(map[string]any)
-	if !isObject {
-		arguments = map[string]any{"input": decoded}
-	}
-
-	tool := operation
-	if _, isShell := guard.Subject(operation, arguments); !isShell {
-		if arguments["command"] == nil && arguments["cmd"] == nil {
-			return nil, nil
-		}
-		tool = "Bash"
-	}
-
+// EffectsIn returns what a call would do in a directory. labels and tools come from the constitution. The result is
+// empty if the call does nothing that matters. The argument command or cmd of any tool counts as a shell command.
+func EffectsIn(
+	folder, tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+) ([]effect.Effect, error) {
 	dir, err := filepath.Abs(folder)
 	if err != nil {
 		return nil, fmt.Errorf("find the working directory: %w", err)
@@ -52,11 +36,28 @@ func EffectsIn(folder, operation string, input pci.Value, labels map[string][]st
 		return nil, fmt.Errorf("find the home folder: %w", err)
 	}
 
-	call := guard.Call{Tool: tool, Input: arguments, Dir: dir, Home: home, Project: disk.Project(dir, home)}
+	call := guard.Call{
+		Tool:     tool,
+		Input:    analysis.Arguments(input),
+		Dir:      dir,
+		Home:     home,
+		Project:  disk.Project(dir, home),
+		Declared: tools.Find(tool),
+	}
 
 	// The disk shows where a link leads and what a script does. But it must not make a command look harmless,
 	// because the caller may run it in another folder.
-	byText := guard.New(guard.Config{Labels: labels}).Examine(call)
-	byDisk := guard.New(guard.Config{Labels: labels, ReadFiles: true}).Examine(call)
-	return guard.Effects(append(byText, byDisk...)), nil
+	byText := guard.New(guard.Config{Labels: labels, EffectsOnly: true})
+	byDisk := guard.New(guard.Config{Labels: labels, EffectsOnly: true, ReadFiles: true})
+	var findings []guard.Finding
+	for _, reading := range call.WithShell() {
+		findings = append(findings, byText.Examine(reading)...)
+		findings = append(findings, byDisk.Examine(reading)...)
+	}
+
+	// Without arguments, finding nothing is no evidence that the call does nothing.
+	if len(findings) == 0 && input.Kind() == pci.NullKind {
+		return []effect.Effect{effect.UnknownTool()}, nil
+	}
+	return guard.Effects(findings), nil
 }

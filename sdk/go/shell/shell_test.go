@@ -15,7 +15,7 @@ import (
 )
 
 func TestEffects(t *testing.T) {
-	policy := client.Policy{Constitution: json.RawMessage(`{"labels":{"production":["prod"]},"limits":{}}`)}
+	policy := client.Policy{Constitution: json.RawMessage(`{"labels":{"production":["prod"]},"tools":{"drop_database":{"does":"reads"}}}`)}
 	known, err := policy.Context()
 	labels := known.Labels
 	if err != nil || len(labels["production"]) != 1 {
@@ -35,6 +35,15 @@ func TestEffects(t *testing.T) {
 			`{"action":"session.transition","data":{"to":"computing","input":{"command":["rm","-rf","/"]}}}`,
 			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
 		},
+		"a tool": {
+			`{"action":"session.transition","data":{"tool":"delete_database","input":{"name":"prod"}}}`,
+			`[{"does":"delete","lost":true,"what":"data","where":"unknown"},` +
+				`{"does":"run","what":"unknown","where":"local"},{"does":"write","what":"data","where":"unknown"}]`,
+		},
+		"a declared tool": {
+			`{"action":"session.transition","data":{"tool":"drop_database","input":{"name":"x"}}}`,
+			`[{"does":"read","what":"data","where":"unknown"}]`,
+		},
 		"declared already": {
 			`{"action":"session.transition","data":{"to":"computing","effects":[],"input":{"command":"rm -rf /"}}}`,
 			`[]`,
@@ -49,7 +58,8 @@ func TestEffects(t *testing.T) {
 			`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, unknown,
 		},
 		"an input that is text": {
-			`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`, unknown,
+			`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
 		},
 		"no input":     {`{"action":"session.transition","data":{"to":"computing"}}`, unknown},
 		"an odd state": {`{"action":"session.transition","data":{"to":1,"input":{"command":"rm"}}}`, ``},
@@ -58,7 +68,8 @@ func TestEffects(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.WithEffects(client.Sender{}, known); errors.Is(err, client.ErrNoEffects) != strings.Contains(c.want, "delete") {
+		needsGuard := strings.Contains(c.payload, "command") && strings.Contains(c.want, "delete")
+		if _, err := p.WithEffects(client.Sender{Texts: client.TextsNone}, known); errors.Is(err, client.ErrNoEffects) != needsGuard {
 			t.Errorf("%s, without Sender.Effects: %v", name, err)
 		}
 		if p, err = p.WithEffects(client.Sender{Effects: shell.Effects}, known); err != nil {
@@ -97,7 +108,7 @@ func TestEffectsInAProject(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := shell.EffectsIn(folder, "Bash", input, nil); !slices.Contains(got, want) {
+		if got, err := shell.EffectsIn(folder, "Bash", input, nil, nil); !slices.Contains(got, want) {
 			t.Errorf("%s has the effects %v (%v), want %v among them", command, got, err, want)
 		}
 	}

@@ -41,25 +41,18 @@ func TestCallsPassEveryGate(t *testing.T) {
 	if workload.CheckGated(&last) == nil {
 		t.Error("session.open counts as a gated transition")
 	}
-	budgets, charges := 0, 0
-	for n := range 2 * calls {
-		before := last
+
+	for n := range calls {
 		last = submit(workload.CallStep("s", n, last.Head))
-		if err := workload.CheckGated(&last); err != nil {
-			t.Errorf("step %d: %v", n, err)
-		}
-		if last.State == "computing" {
-			budgets++
-			without := last
-			without.Budget = nil
-			if workload.CheckGated(&without) == nil {
-				t.Errorf("step %d counts without a budget", n)
-			}
-		} else if before.Budget != nil && last.Budget.Left.Tokens < before.Budget.Left.Tokens {
-			charges++
+		if err := workload.CheckGated(&last); err != nil || int(last.Budget.Calls) != n+1 {
+			t.Errorf("call %d: budget %+v, error %v", n, last.Budget, err)
 		}
 	}
-	if budgets != calls || charges != calls {
-		t.Errorf("%d calls got %d budgets and were charged %d times", calls, budgets, charges)
+
+	withoutBudget, withoutResult := last, last
+	withoutBudget.Budget = nil
+	withoutResult.NTU = nil
+	if workload.CheckGated(&withoutBudget) == nil || workload.CheckGated(&withoutResult) == nil {
+		t.Error("a call counts without a budget, or without the previous result")
 	}
 }

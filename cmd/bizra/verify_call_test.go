@@ -1,0 +1,58 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func TestVerifyRepeatsTheAnalysis(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.Open)
+	document := filepath.Join(t.TempDir(), "federation.json")
+	if err := os.WriteFile(document, fed.Document.Canonical(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	policy := fed.Document.Constitution.Policy(nil)
+	data := map[string]any{"session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
+	call := fed.Agent("eve", testregion.Start).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
+
+	for name, c := range map[string]struct {
+		recorded *outcome.Analysis
+		exit     int
+		says     []string
+	}{
+		"honest": {
+			analysis.New(policy).Analyze(call.Payload.Data, nil), exitOK,
+			[]string{"DENIED", "effect  deletes", "(leader)", analysis.Confirmed, inputNotAttested},
+		},
+		"false":         {&outcome.Analysis{Guard: analysis.GuardVersion, Policy: policy.ID}, exitDenied, []string{"NOT VALID", "delete"}},
+		"skipped":       {nil, exitDenied, []string{"NOT VALID", "has no analysis"}},
+		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, exitOK, []string{analysis.OtherGuard}},
+	} {
+		region := testregion.New(t, fed, "a")
+		receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{call.Canonical()}, c.recorded)).Receipts[0]
+		text, err := region.Bundle(region.Seal(), receipt.Index, "").Marshal()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var out strings.Builder
+		exit := run(t.Context(), []string{"verify", "-", "--federation", document}, bytes.NewReader(text), &out, &out)
+		t.Log(out.String())
+		for _, want := range c.says {
+			if exit != c.exit || !strings.Contains(out.String(), want) {
+				t.Errorf("%s: exit code %d, want %d and the text %q", name, exit, c.exit, want)
+			}
+		}
+	}
+}

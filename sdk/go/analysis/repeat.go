@@ -1,0 +1,90 @@
+package analysis
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// The results of [Engine.Repeat]. Only the first confirms the leader's analysis.
+const (
+	Confirmed   = "repeated here, with the leader's result"
+	Private     = "not possible: the input is private, so the effects are the sender's word"
+	Unavailable = "not confirmed: an attachment is erased or not at hand, so it is the leader's word"
+	Unreceived  = "NOT CONFIRMED: the leader did not use an attachment that is at hand, so it may have been dropped"
+	OtherGuard  = "NOT CONFIRMED: it differs here, but the leader names another version of the guard"
+	OtherPolicy = "NOT CONFIRMED: it differs here, but the leader had other rules; `bizra ledger audit` uses those"
+)
+
+// ErrDiffers indicates an analysis that no honest leader would have recorded.
+var ErrDiffers = errors.New("the leader's analysis does not match the call")
+
+// Repeat checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has the
+// attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
+func (e *Engine) Repeat(
+	policy *constitution.Policy, data pci.Value, texts []detached.Text, recorded *outcome.Analysis,
+) (result string, err error) {
+	signed := readStep(data, texts)
+	switch {
+	case recorded == nil && e.Applies(data, nil):
+		return "", fmt.Errorf("%w: the entry has no analysis, although the input is not private", ErrDiffers)
+	case recorded == nil && signed.isDisclosedCall():
+		return Unreceived, nil
+	case recorded == nil:
+		return Private, nil
+	case isSealed(signed.input):
+		return "", fmt.Errorf("%w: the entry has an analysis of an input that was never sent", ErrDiffers)
+	case !signed.isDisclosedCall():
+		return Unavailable, nil
+	}
+
+	repeated := e.Analyze(policy, data, texts, nil)
+	_, hasFolders := signed.jsonOf(signed.folders)
+	switch {
+	case factsOf(repeated) == factsOf(recorded):
+		return Confirmed, nil
+	case !hasFolders || repeated.Gap == outcome.GapPrivate:
+		return Unavailable, nil
+	case recorded.Guard != repeated.Guard:
+		return OtherGuard, nil
+	case recorded.Policy != repeated.Policy:
+		return OtherPolicy, nil
+	case e.lackedAttachment(policy, signed, texts, recorded):
+		return Unreceived, nil
+	}
+
+	return "", fmt.Errorf("%w: the entry has %.600s, but the input gives %.600s",
+		ErrDiffers, factsOf(recorded), factsOf(repeated))
+}
+
+// lackedAttachment reports whether a leader with fewer attachments could have recorded an analysis.
+func (e *Engine) lackedAttachment(
+	policy *constitution.Policy, signed *step, texts []detached.Text, recorded *outcome.Analysis,
+) bool {
+	if recorded.Gap == outcome.GapPrivate {
+		text, _ := signed.jsonOf(signed.input)
+		args, err := parse(text)
+		return err == nil && len(detached.In(args)) > 0
+	}
+
+	digest, _ := detached.ParseDigest(signed.folders)
+	others := slices.DeleteFunc(slices.Clone(texts), func(t detached.Text) bool { return t.Sum() == digest.SHA256 })
+	withoutFolders := e.Analyze(policy, signed.data, others, nil)
+	return withoutFolders != nil && factsOf(withoutFolders) == factsOf(recorded)
+}
+
+// factsOf returns an analysis as JSON, without its versions.
+func factsOf(found *outcome.Analysis) string {
+	text, _ := json.Marshal(struct { // these types cannot fail
+		*outcome.Analysis
+		Guard  string `json:"guard,omitempty"`
+		Policy string `json:"policy,omitempty"`
+	}{Analysis: found})
+	return string(text)
+}

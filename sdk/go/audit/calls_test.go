@@ -1,0 +1,74 @@
+package audit_test
+
+import (
+	"context"
+	"encoding/hex"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// withTexts is a node that serves one attachment on each page.
+type withTexts struct {
+	*served
+	texts []client.EntryText
+}
+
+func (s *withTexts) EntryTexts(_ context.Context, from int64, _ string) (*client.EntryTexts, error) {
+	for i, text := range s.texts {
+		if text.Index >= from {
+			return &client.EntryTexts{Texts: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
+		}
+	}
+	return &client.EntryTexts{}, nil
+}
+
+// call records and certifies a harmful call. A dishonest leader hides its effects.
+func (s *withTexts) call(t *testing.T, id string, honest bool) {
+	t.Helper()
+	text := detached.Text{Text: `{"command":"rm -rf /"}`}
+	digest, _ := text.Digest()
+	data := map[string]any{"session": id, "tool": "Bash", "input": digest.Fields()}
+	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
+
+	found := analysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []detached.Text{text})
+	if !honest {
+		found.Effects = nil
+	}
+
+	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, found)).Receipts[0]
+	s.texts = append(s.texts, client.EntryText{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
+	s.certify(t, s.region.Seal())
+}
+
+func TestAuditRepeatsAnalyses(t *testing.T) {
+	s := &withTexts{served: newServed(t, 1)}
+	analyzing := func(cfg *audit.Config) {
+		cfg.Source = s
+		cfg.Analyzer = analysis.NewEngine()
+	}
+
+	s.call(t, "erased", true)
+	s.texts = nil
+	s.call(t, "ada", true)
+	s.call(t, "bob", true)
+
+	progress := store.NewMemory()
+	cfg := s.config(progress)
+	analyzing(&cfg)
+	report, err := audit.Run(t.Context(), cfg)
+	if err != nil || report.Calls.Analyses[analysis.Confirmed] != 2 || report.Calls.Analyses[analysis.Unavailable] != 1 {
+		t.Fatalf("an honest ledger: %+v, %v; want 2 confirmed analyses and 1 erased", report.Calls, err)
+	}
+
+	// A second audit must not resume after the fault.
+	s.call(t, "eve", false)
+	for range 2 {
+		s.wantInvalid(t, progress, "analysis does not match", analyzing)
+	}
+}
