@@ -206,9 +206,8 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	a.step.Agent = env.Sender.AgentID
 
 	if !info.BuildsOnHead {
-		if named := data.Text("region", regionNameBytesMax); named != region {
-			data.Fault("data.region is %q: this proof was sent to region %q", named, region)
-		}
+		checkRegion(data, region)
+
 		// The state_hash of session.open names the federation document: see [Machine.openSession].
 		if env.Payload.StateHash != "" && a.name != action.SessionOpen {
 			data.Fault("payload.state_hash must be empty for %s", a.name)
@@ -216,6 +215,11 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 		return data.Done()
 	}
 
+	// A first transition names only the federation document. Without data.region, anybody could replay its session in
+	// another region that accepts the agent's key.
+	if a.name == action.SessionTransition && data.Has("region") {
+		checkRegion(data, region)
+	}
 	if err := data.Done(); err != nil {
 		return err
 	}
@@ -228,6 +232,13 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 		a.step.StateHash = head
 	}
 	return nil
+}
+
+// checkRegion reports a fault unless data.region names this region.
+func checkRegion(data *pci.Object, region string) {
+	if named := data.Text("region", regionNameBytesMax); named != region {
+		data.Fault("data.region is %q: this proof was sent to region %q", named, region)
+	}
 }
 
 func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }

@@ -129,6 +129,7 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 	clickSuffices := len(w.asking) > 0 && !needsSignature && !facts.RuleDenies
 	if w.approval.click && call.Attended && clickSuffices {
 		facts.Approved = true
+		facts.Clicked = true
 		out.Ruling.Approval = outcome.ApprovalClick
 	}
 	return facts
@@ -162,6 +163,7 @@ func JudgeStep(call CallContext, data pci.Value) (StepDecision, error) {
 	fields := pci.ReadObject(data)
 	act := parsedAction{name: action.SessionTransition}
 	act.readStep(fields)
+	fields.OptionalText("region", regionNameBytesMax) // only a region can check it
 	if err := fields.Done(); err != nil {
 		return StepDecision{}, err
 	}

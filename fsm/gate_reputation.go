@@ -51,7 +51,10 @@ func (m *Machine) loadStanding(eval *evaluation) (err error) {
 
 // violates reports whether a proof costs reputation. A denial that the agent's own machine reports counts too.
 func (eval *evaluation) violates() bool {
-	return eval.onRecord() && (eval.violation || eval.act.work.deniedLocally)
+	// A report that another gate denies, for example for an old policy hash, is signed again. It must count only once.
+	isFinal := eval.out.Code == pci.Success || eval.out.Code == pci.RejectFateViolation
+	reported := eval.act.work.deniedLocally && isFinal
+	return eval.onRecord() && (eval.violation || reported)
 }
 
 // needsPenalty reports whether a denial must get an entry even beyond the limit of denials. Otherwise an agent could

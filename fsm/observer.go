@@ -15,19 +15,19 @@ type Layer uint8
 // The layers, in the order in which they see a proof.
 const (
 	LayerClaims  Layer = iota // IHSAN, SNR, POLICY
-	LayerNTU                  // the session's unit observes
 	LayerFATE                 // rules of the constitution, and the four scores
 	LayerSession              // the step and its node's hash
 	LayerBudget               // the count of calls
 	LayerMarket               // licenses, steps and epochs of the market
+	LayerNTU                  // the session's unit observes
 	LayerConduct              // the agent's reputation
 	LayerLedger               // the entry and the replay window
 )
 
 //nolint:gochecknoglobals // constant
 var layers = enum.Names[Layer]{Kind: "layer", List: []string{
-	LayerClaims: "claims", LayerNTU: "ntu", LayerFATE: "fate", LayerSession: "session",
-	LayerBudget: "budget", LayerMarket: "market", LayerConduct: "conduct", LayerLedger: "ledger",
+	LayerClaims: "claims", LayerFATE: "fate", LayerSession: "session", LayerBudget: "budget",
+	LayerMarket: "market", LayerNTU: "ntu", LayerConduct: "conduct", LayerLedger: "ledger",
 }}
 
 func (l Layer) String() string { return layers.String(l) }

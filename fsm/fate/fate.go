@@ -34,6 +34,7 @@ type Facts struct {
 	RuleAsks       bool
 	EffectsUnknown bool // the rules had no effect to evaluate
 	Approved       bool // by a valid signature, or by a click on an attended machine
+	Clicked        bool // the approval is a click
 
 	ClaimedSNR  float64 // from 0 to 1
 	MeasuredSNR Value   // by the agent's guard
@@ -98,10 +99,18 @@ func (f *Facts) accountability() Score {
 	case f.OnlyReads:
 		return Score{1, ByRegion, ReasonReadOnly}
 	case f.Approved:
-		return Score{1, ByRegion, ReasonApproved}
+		return f.approval()
 	default:
 		return Score{0, ByRegion, ReasonBreakerOpen}
 	}
+}
+
+// approval is the score of an approved call. The region verifies a signature, but a click is the sender's word.
+func (f *Facts) approval() Score {
+	if f.Clicked {
+		return Score{1, BySender, ReasonApproved}
+	}
+	return Score{1, ByRegion, ReasonApproved}
 }
 
 // transparency asks whether demanded input has arrived.
@@ -122,7 +131,7 @@ func (f *Facts) ethics() Score {
 	case f.RuleDenies:
 		return Score{0, ByRegion, ReasonRuleDenies}
 	case f.Approved:
-		return Score{1, ByRegion, ReasonApproved}
+		return f.approval()
 	case f.RuleAsks:
 		return Score{0, ByRegion, ReasonRuleAsks}
 	}

@@ -98,7 +98,15 @@ func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state,
 
 // Node returns the node that the step makes, with the given state. The caller adds Via, Data and Judged.
 func (st *Step) Node(state State) *Node {
-	n := &Node{Index: st.Index, Previous: st.Previous, State: state, Type: st.Type, Reason: st.Reason, TimeMillis: st.TimeMillis}
+	n := &Node{
+		Index:      st.Index,
+		Previous:   st.Previous,
+		State:      state,
+		Type:       st.Type,
+		Reason:     st.Reason,
+		TimeMillis: st.TimeMillis,
+	}
+
 	switch st.Type {
 	case Genesis:
 	case Merge:
