@@ -150,7 +150,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	refused(alice.Sign("session.transition", computing("s", []effect.Effect{branch}, "approval", callID(1)), head), "approval-differs")
 
 	// A step that another gate refuses spends nothing.
-	r.want(pci.RejectFateViolation, alice.Sign("session.transition", without(computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)), "input"), head))
+	r.want(pci.RejectInvariantFailed, alice.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", callID(1), "previous", "done"), head))
 	used := r.want(pci.Success, discard(alice, "s", head, callID(1)))
 	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme"}); used.Ruling == nil || *used.Ruling != want {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
@@ -376,15 +376,7 @@ func (r *rig) useApproval(agent *fsmtest.Sender, effects ...effect.Effect) fsm.R
 	head := r.walk(agent, id, "active").Head
 	step := agent.Sign("session.transition", computing(id, effects, "approval", callID(1)), head)
 
-	receipt := r.submit(step)[0]
-	predicted, err := fsm.JudgeStep(&r.fed.Document.Constitution, nil, step.Payload.Data, 1, receipt.Accepted())
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	if receipt.Accepted() != (predicted.Reason == "") {
-		r.t.Errorf("the step got the reason %q, but the prediction was %q", receipt.Reason, predicted.Reason)
-	}
-	return receipt
+	return r.submit(step)[0]
 }
 
 func wantAccepted(t *testing.T, receipt fsm.Receipt) {

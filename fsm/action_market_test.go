@@ -618,8 +618,8 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 		env  *pci.Envelope
 		says string
 	}{
-		{claim(0.9, 0.95), "ihsan_score is 0.9, but must be at least 0.95."},
-		{claim(0.99, 0.8), "snr_score is 0.8, but must be at least 0.85."},
+		{claim(0.9, 0.95), "0.9 in metadata.ihsan_score, below the constitution's minimum of 0.95."},
+		{claim(0.99, 0.8), "0.8 in metadata.snr_score, below the constitution's minimum of 0.85."},
 		{b.issue("gpu", 61, 5*credit), "You asked for 61 units, and 60 are free."},
 		{b.issue("gpu", 6, 5*credit), "This needs 12 credits, and there are 10."},
 		{b.buy(0, 14*credit, 5*credit), "This needs 14 credits, and there are 10."},

@@ -225,7 +225,7 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 	call := s.Call()
 	for range 70 { // more than refusals_per_minute
 		rec := r.refuses(store("team:t", "fact"), "approval-needed")
-		if rec.Ruling == nil || rec.Ruling.Rule != "team-memory" || !strings.Contains(rec.Message(), call) || rec.Agent.Outcomes != 0 {
+		if rec.Ruling == nil || rec.Ruling.Rule != "team-memory" || !strings.Contains(rec.Message(), call) || rec.Agent.Reputation != cleanReputation {
 			t.Fatalf("waiting gives %+v, %+v: %s", rec.Ruling, rec.Agent, rec.Message())
 		}
 	}
@@ -285,7 +285,7 @@ func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 	text := detached.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()
 	used := func() int64 {
-		conduct, err := r.view().Conduct("alice")
+		conduct, err := r.view().Conduct("alice", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -176,7 +176,8 @@ func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
 func TestNothingReplacesTheSignatureOfATeam(t *testing.T) {
 	s := newShop(t, byFinance)
 	asked := s.waits(900)
-	s.refuses(s.refunds("one", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
+	s.admit(grant.Laptop, "attended")
+	s.refuses(s.refunds("attended", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
 	s.refuses(s.approves("fay", asked, "once", false), "approval-not-once")
 	s.refuses(s.approves("fay", asked, "request", 0), "request-differs")
 	s.refuses(s.approves("fay", asked, "effects", []any{}), "request-differs")
@@ -208,10 +209,10 @@ func TestAnApprovalIsBoundToItsRequest(t *testing.T) {
 	s.refuses(s.refunds("one", 9000, "approval", call), "approval-spent")
 	s.refuses(s.approves("lea", asked), "request-unknown")
 
-	// Without a tool, the operation is bound.
-	s.refuses(s.calls("one", "", "operation", "refund", "request", requestOf(900)), outcome.ReasonApprovalNeeded)
+	// The tool is bound too.
+	s.refuses(s.calls("one", "refund", "request", requestOf(900)), outcome.ReasonApprovalNeeded)
 	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestWaiting)))
-	s.refuses(s.calls("one", "", "operation", "transfer", "approval", call), "approval-differs")
+	s.refuses(s.calls("one", "transfer", "approval", call), "approval-differs")
 }
 
 func TestAnApprovalIsCheckedAgainWhenItIsUsed(t *testing.T) {
@@ -321,7 +322,7 @@ func TestRequestsAreBounded(t *testing.T) {
 		for range fsm.OpenRequestsMax {
 			s.now += 1000 // refusals have a rate
 			amount++
-			step := to(session, "computing", "tool", "refund", "via", []any{"active"}, "request", requestOf(amount))
+			step := to(session, "computing", "tool", "refund", "request", requestOf(amount))
 			s.refuses(sender.Sign(action.SessionTransition, step, opened.Head, s.fresh), outcome.ReasonApprovalNeeded)
 		}
 		s.refuses(s.asks("one", 0), outcome.ReasonRequestsFull)

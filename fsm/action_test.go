@@ -49,6 +49,7 @@ func validData() []actionData {
 		access("access.renew", nil),
 		access("access.revoke", cosigners),
 		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true, "teams": []any{"t"}}},
+		{"agent.reset", members{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
 		{"agent.teams", members{"region": "a", "agent_id": "alice", "teams": []any{"t"}}, nil},
 		{"approval.end", members{"region": "a", "agent_id": "alice", "call": hash}, nil},
@@ -136,22 +137,21 @@ func validData() []actionData {
 		},
 		{"session.branch", members{"session": "s", "name": "n"}, reason},
 		{"session.merge", members{"session": "s", "heads": []any{hash, strings.Repeat("1", 64)}}, reason},
-		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r"}},
+		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r", "tier": "nano"}},
 		{"session.rollback", members{"session": "s", "ancestor": hash, "reason": "r"}, nil},
+		{"session.transition", members{"session": "s", "tool": "t"}, members{"to": "computing"}},
 		{"session.transition", members{"session": "s", "to": "active"}, members{
-			"type":           "standard",
-			"reason":         "r",
-			"operation":      "o",
-			"operation_type": "t",
-			"intent":         "i",
-			"input":          members{},
-			"meta":           members{"k": 1},
-			"effects":        effects,
-			"approval":       "click",
-			"observation":    0.5,
-			"task":           "plan",
-			"use":            members{"tokens": 1, "time_ms": 2},
-			"resource":       members{"type": "cpu", "quantity": 1},
+			"type":        "standard",
+			"reason":      "r",
+			"previous":    "done",
+			"folders":     members{"dir": "/"},
+			"input":       members{},
+			"meta":        members{"k": 1},
+			"effects":     effects,
+			"approval":    "click",
+			"observation": 0.5,
+			"tier":        "nano",
+			"resource":    members{"type": "cpu", "quantity": 1},
 		}},
 		{"text.erase", members{"region": "a", "agent_id": "alice"}, reason},
 		{"text.erase", members{"region": "a", "session": "s"}, reason},
@@ -253,22 +253,14 @@ func TestValuesOfSteps(t *testing.T) {
 		{"description": 1},
 		{"description": strings.Repeat("x", 4097)},
 		{"rationale": []any{}},
-		{"pii_detected": "no"},
-		{"toxicity_detected": 0},
-		{"ethics_violation": nil},
-		{"knowledge_gap": "big"},
-		{"knowledge_gap": 1.01},
-		{"knowledge_gap": -0.01},
 	} {
 		if rec := r.submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("meta %v: %v", meta, rec.Code)
 		}
 	}
 
-	for _, use := range []map[string]any{{"tokens": -1}, {"time_ms": 1.5}, {"tokens": 1, "iterations": 1}} {
-		if rec := r.submit(a.Sign("session.transition", to("s", "active", "use", use), head))[0]; rec.Code != pci.RejectSchema {
-			t.Errorf("use %v: %v", use, rec.Code)
-		}
+	for _, more := range [][]any{{"previous", "maybe"}, {"previous", "failed"}, {"tier", "giga"}, {"via", []any{"active"}}} {
+		r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "validated", more...), head))
 	}
 
 	if rec := r.submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {

@@ -1,98 +1,78 @@
 package fsm_test
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/gate"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
 // TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra check --proof` does, and then
 // submits them to a region. The results must agree.
 func TestGateAgreesWithTheRegion(t *testing.T) {
-	for name, edit := range map[string]func(*constitution.Constitution){
-		"default": func(*constitution.Constitution) {},
-		"geometric": func(c *constitution.Constitution) {
-			c.Thresholds.FateMin, c.Composite.Rule = 0.9, constitution.Geometric
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			law := fsmtest.Constitution(string(constitution.DefaultText()))
-			edit(&law)
-			law.Thresholds.PassRateMargin = 1
-			law.Breaker.After = 1_000_000
-			law.Limits.RefusalsPerMinute = 1_000_000
-			r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution = law }))
-			w := r.worker("alice")
-			random := rand.New(rand.NewPCG(1, 2))
-			decided := map[gate.DecidedBy]int{}
-			for i := range 2000 {
-				env := w.random(random)
-				v, err := gate.Predict(&law, env.Payload.Action, env.Payload.Data, gate.Claims{
-					Ihsan:      env.Metadata.IhsanScore,
-					SNR:        env.Metadata.SNRScore,
-					PolicyHash: env.Payload.PolicyHash,
-				})
-				if err != nil {
-					t.Fatalf("step %d: %v", i, err)
-				}
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Lenient, declaresRefund))
+	law := &r.fed.Document.Constitution
+	agents := map[bool]*fsmtest.Sender{true: r.attended("alice"), false: r.registered("bob")}
+	random := rand.New(rand.NewPCG(1, 2))
+	reasons := map[string]int{}
 
-				decided[v.DecidedBy]++
-				rec := r.submit(env)[0]
-				if rec.Accepted() {
-					w.head = rec.Head
-					w.next++
-				}
-				if want := codeOf(v.DecidedBy); rec.Code != want || v.DecidedBy == gate.ByRule && rec.Reason != v.Step.Reason {
-					t.Errorf("step %d: the gate says %s, and the region %v: %s",
-						i, v.DecidedBy, rec.Code, rec.Message())
-				}
-				if rec.Fate != nil && !reflect.DeepEqual(*rec.Fate, v.Step.Scores) || v.DecidedBy != gate.BySNR && v.DecidedBy != gate.ByScores && !reflect.DeepEqual(rec.Ruling, v.Step.RuleDecision) {
-					t.Errorf("step %d: the gate has %+v, the region %+v and %+v", i, v.Step, rec.Ruling, rec.Fate)
-				}
-				r.now += 100
-			}
+	for i := range 2000 {
+		claims := gate.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
+		agent := agents[claims.Attended]
+		r.now += 1000
+		agent.NowMillis = r.now
 
-			if decided[gate.ByRule] < 50 || decided[gate.BySNR] < 50 || decided[gate.ByNone] < 50 || decided[gate.ByScores] < 50 {
-				t.Errorf("decided by %v: some gates were hardly met", decided)
-			}
-		})
+		env := agent.Sign(action.SessionTransition, randomCall(random, fmt.Sprint("s", i)), agent.Document, snr(claims.SNR))
+		analysis := []*outcome.Analysis{nil, finds(randomEffects(random)...)}[random.IntN(2)]
+		predicted, err := gate.Predict(law, nil, env.Payload.Action, env.Payload.Data, claims, analysis)
+		if err != nil {
+			t.Fatalf("call %d: %v", i, err)
+		}
+
+		rec := r.analyzed(env, analysis)
+		reasons[rec.Reason]++
+		got := []any{rec.Reason, rec.Fate, rec.Ruling, rec.Added}
+		want := []any{predicted.Step.Reason, predicted.Step.Fate, predicted.Step.Ruling, predicted.Step.Added}
+		if rec.Code != codeOf(predicted.DecidedBy) || (predicted.SNR.Passed && !reflect.DeepEqual(got, want)) {
+			t.Errorf("call %d: the gate has %+v, and the region %+v", i, predicted.Step, rec)
+		}
+	}
+
+	for _, reason := range []string{"", "snr-below-min", fateDenies, ruleDenies, approvalNeeded} {
+		if reasons[reason] < 50 {
+			t.Errorf("the reason %q was hardly met: %v", reason, reasons)
+		}
 	}
 }
 
-// random returns the worker's next step, with random effects, type, words and claim.
-func (w *worker) random(r *rand.Rand) *pci.Envelope {
-	pick := func(values []string) string { return values[r.IntN(len(values))] }
-	more := []any{
-		"operation_type", pick([]string{"read", "write", "execute", "unknown"}), "intent",
-		pick([]string{"advance session", "go on"}),
-	}
-	if w.next%len(round) == 1 && r.IntN(6) > 0 {
-		var effects []effect.Effect
-		for range r.IntN(3) {
-			effects = append(effects, effect.Effect{
-				Does:  effect.Verbs()[r.IntN(len(effect.Verbs()))],
-				What:  effect.Things()[r.IntN(len(effect.Things()))],
-				Where: effect.Places()[r.IntN(len(effect.Places()))],
-				Whole: r.IntN(2) == 0,
-			})
-		}
-		more = append(more, "effects", asMembers(effects))
-	}
-
+func randomCall(r *rand.Rand, session string) map[string]any {
+	data := computing(session, randomEffects(r), "tool", []string{"Bash", "Bash", "refund"}[r.IntN(3)])
 	if r.IntN(3) == 0 {
-		more = append(more, "approval", "click")
+		delete(data, "effects")
 	}
+	if r.IntN(3) == 0 {
+		data["approval"] = "click"
+	}
+	return data
+}
 
-	w.NowMillis = w.r.now
-	return w.Sign(action.SessionTransition, to("of-alice", round[w.next%len(round)], more...), w.head, snr([]float64{0.99, 0.97, 0.95, 0.8}[r.IntN(4)]))
+func randomEffects(r *rand.Rand) (effects []effect.Effect) {
+	for range r.IntN(3) {
+		effects = append(effects, effect.Effect{
+			Does:  effect.Verbs()[r.IntN(len(effect.Verbs()))],
+			What:  effect.Things()[r.IntN(len(effect.Things()))],
+			Where: effect.Places()[r.IntN(len(effect.Places()))],
+			Whole: r.IntN(2) == 0,
+		})
+	}
+	return effects
 }
 
 // asMembers is data.effects for effects in any order.
@@ -110,7 +90,7 @@ func codeOf(d gate.DecidedBy) pci.Code {
 		return pci.Success
 	case gate.BySNR:
 		return pci.RejectSNRBelowMin
-	case gate.ByRule, gate.ByScores:
+	case gate.ByFate:
 		return pci.RejectFateViolation
 	default:
 		return pci.RejectInternalError

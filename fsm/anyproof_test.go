@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,11 +65,12 @@ func TestNoProofStopsApply(t *testing.T) {
 				continue
 			}
 
+			analysis := c.analysis(env)
 			var first fsm.Receipt
 			for i := range 2 { // the second time its entry is read again
 				r.index++
 				results, err := r.m.Apply([]fsm.Command{
-					{Index: r.index, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{env.Canonical()})},
+					{Index: r.index, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{env.Canonical()}, analysis)},
 				})
 				if err != nil {
 					rt.Fatalf("time %d: %v\n%s", i+1, err, env.Canonical())
@@ -145,6 +147,9 @@ func (c *chooser) proof(action string) *pci.Envelope {
 	head := ""
 	if strings.HasPrefix(action, "session.") && action != "session.open" {
 		head = c.at.Head
+		if data["session"] != c.at.Session {
+			head = rapid.SampledFrom([]string{s.Document, head}).Draw(c.rt, "state hash")
+		}
 	}
 
 	s.NowMillis = c.r.now
@@ -196,8 +201,26 @@ func (c *chooser) junk() any {
 	return rapid.SampledFrom([]any{nil, true, "", deep, map[string]any{}, 1e308, c.count(), c.text(3000), []any{nil, "x"}}).Draw(c.rt, "junk")
 }
 
-func (c *chooser) effects() []any {
-	all := rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) effect.Effect {
+// analysis draws what a dishonest leader could propose with a transition.
+func (c *chooser) analysis(env *pci.Envelope) *outcome.Analysis {
+	if env.Payload.Action != action.SessionTransition || rapid.Bool().Draw(c.rt, "private") {
+		return nil
+	}
+	return &outcome.Analysis{
+		Guard:   c.text(32),
+		Policy:  c.r.m.Policy().ID,
+		Effects: c.unsortedEffects(),
+		DryRun:  rapid.Bool().Draw(c.rt, "dry run"),
+		Gap:     rapid.SampledFrom([]outcome.Gap{"", outcome.GapPrivate, outcome.GapFolders}).Draw(c.rt, "gap"),
+		Amounts: []outcome.Amount{{Argument: c.text(effect.ArgumentBytesMax), Millionths: c.count()}},
+		Held:    slices.Repeat([]string{c.text(96)}, rapid.IntRange(0, 100).Draw(c.rt, "conditions")),
+	}
+}
+
+func (c *chooser) effects() []any { return asMembers(c.unsortedEffects()) }
+
+func (c *chooser) unsortedEffects() []effect.Effect {
+	return rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) effect.Effect {
 		return effect.Effect{
 			Does:  rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"),
 			What:  rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
@@ -206,7 +229,6 @@ func (c *chooser) effects() []any {
 			Lost:  rapid.Bool().Draw(rt, "lost"),
 		}
 	}), 0, rapid.SampledFrom([]int{1, 1, effect.Max}).Draw(c.rt, "effects")).Draw(c.rt, "effects")
-	return asMembers(effect.Normalize(all))
 }
 
 func (c *chooser) data(action string) map[string]any {
@@ -262,7 +284,7 @@ func (c *chooser) operates(action string) map[string]any {
 	switch action {
 	case "agent.register":
 		return register(c.agent(), key, c.agent())
-	case "agent.revoke":
+	case "agent.revoke", "agent.reset":
 		return inMarket("agent_id", rapid.SampledFrom([]string{"bob", "new", "nobody"}).Draw(c.rt, "revoked"), "reason", c.text(1024))
 	case "agent.teams":
 		return inMarket("agent_id", c.agent(), "teams", []any{"a"})
@@ -287,7 +309,7 @@ func (c *chooser) operates(action string) map[string]any {
 }
 
 func (c *chooser) transition() map[string]any {
-	states := []string{"active", "recovered"}
+	states := []string{"computing", "computing", "active", "recovered"}
 	if at, ok := session.ParseState(c.at.State); ok {
 		for _, next := range at.Successors() {
 			states = append(states, next.String())
@@ -303,19 +325,19 @@ func (c *chooser) transition() map[string]any {
 	}
 
 	add("effects", c.effects())
-	add("operation_type", "read")
-	add("operation", c.text(1024))
-	add("intent", c.text(1024))
+	add("tool", c.text(1024))
 	add("observation", c.share())
-	add("use", map[string]any{"tokens": c.count(), "time_ms": c.count()})
+	add("amounts", map[string]any{c.text(effect.ArgumentBytesMax): c.count()})
 	add("spent", map[string]any{"tokens": c.count(), "cost": c.count()})
-	add("via", []any{"active"})
-	add("task", rapid.SampledFrom([]string{"plan", "consensus"}).Draw(c.rt, "task"))
+	if c.at.State == "computing" {
+		add("previous", rapid.SampledFrom([]string{"done", "failed"}).Draw(c.rt, "previous"))
+	}
+	add("tier", rapid.SampledFrom([]string{"macro", "nano"}).Draw(c.rt, "tier"))
 	add("approval", rapid.SampledFrom([]string{"click", callID(0), callID(1)}).Draw(c.rt, "approval"))
 	if rapid.IntRange(0, 3).Draw(c.rt, "asks") == 3 {
 		add("request", map[string]any{"sha256": callID(0), "length": 1, "entropy": 0.0})
 	}
 	add("resource", map[string]any{"type": "gpu", "quantity": c.count()})
-	add("meta", map[string]any{"description": c.text(4096), "knowledge_gap": c.share()})
+	add("meta", map[string]any{"description": c.text(4096), "verdict": outcome.VerdictDenied})
 	return to(c.session(), state, more...)
 }

@@ -51,7 +51,7 @@ func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*rig, *countingStore
 // A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the
 // other replicas.
 func TestFailedReadsStopTheReplica(t *testing.T) {
-	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "N"} {
+	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "Sreputation/", "N"} {
 		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
 		r.submit(r.fed.Agent("y", r.now).Sign("session.open", open("before"), ""))
 		r.open() // so that nothing is in memory

@@ -48,7 +48,7 @@ func BenchmarkApply(b *testing.B) {
 			r := newApplyBench(b, st)
 			heads := make([]string, applyBatch)
 			r.apply(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.open", open(fmt.Sprintf("s%d", i)), "")
+				return r.agents[i%len(r.agents)].Sign("session.open", inMarket("session", fmt.Sprintf("s%d", i), "tier", "mega"), "")
 			}, func(i int, rec *fsm.Receipt) { heads[i] = rec.Head })
 			steps := 0
 			r.took = func(i int, rec *fsm.Receipt) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -20,10 +21,9 @@ func headOf(e *pci.Envelope) string { return session.Hash(e.Digest()).String() }
 
 // chain signs the steps of session s ahead, without a receipt.
 type chain struct {
-	by    *fsmtest.Sender
-	head  string
-	state session.State
-	envs  []*pci.Envelope
+	by   *fsmtest.Sender
+	head string
+	envs []*pci.Envelope
 }
 
 func openChain(by *fsmtest.Sender) *chain {
@@ -33,14 +33,6 @@ func openChain(by *fsmtest.Sender) *chain {
 
 // denied signs a transition on which the next one does not build.
 func (c *chain) denied(data map[string]any, change ...func(*pci.Draft)) *chain {
-	target, _ := session.ParseState(data["to"].(string))
-	var via []any
-	for at, _ := c.state.Toward(target); at != target; at, _ = at.Toward(target) {
-		via = append(via, at.String())
-	}
-	if via != nil {
-		data["via"] = via
-	}
 	c.envs = append(c.envs, c.by.Sign("session.transition", data, c.head, change...))
 	return c
 }
@@ -48,7 +40,6 @@ func (c *chain) denied(data map[string]any, change ...func(*pci.Draft)) *chain {
 func (c *chain) step(data map[string]any, change ...func(*pci.Draft)) *chain {
 	c.denied(data, change...)
 	c.head = headOf(c.envs[len(c.envs)-1])
-	c.state, _ = session.ParseState(data["to"].(string))
 	return c
 }
 
@@ -137,7 +128,7 @@ func TestChainBranchesMergesAndRollsBack(t *testing.T) {
 	r.checked()
 }
 
-// Only the first bad step of a chain is judged. The others would use up the agent's refusals, and trip its breaker.
+// Only the first bad step of a chain is judged. The others would use up the agent's refusals.
 func TestBrokenChainLeavesNoTrace(t *testing.T) {
 	for name, fault := range map[string]func(*pci.Draft){
 		"old policy": func(d *pci.Draft) { d.PolicyHash = "old" },
@@ -221,38 +212,6 @@ func TestChainAcrossANewDocument(t *testing.T) {
 	r.want(pci.Success, a.Sign("session.open", open("t"), ""))
 }
 
-func TestViaNeverPassesComputingOrFailed(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	a := r.registered("alice")
-	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	for _, c := range []struct {
-		to   string
-		via  any
-		code pci.Code
-	}{
-		{"validated", []any{"active", "computing"}, pci.RejectSchema},
-		{"recovered", []any{"active", "failed"}, pci.RejectSchema},
-		{"resumed", []any{"active", "suspended"}, pci.RejectSchema},
-		{"computing", []any{"nowhere"}, pci.RejectSchema},
-		{"computing", "active", pci.RejectSchema},
-		{"computing", []any{"active", "committed", "active"}, pci.RejectSchema},
-		{"computing", []any{"committed", "active"}, pci.RejectInvariantFailed},
-		{"validated", []any{"active"}, pci.RejectInvariantFailed},
-		{"computing", []any{}, pci.RejectInvariantFailed},
-	} {
-		if rec := r.submit(a.Sign("session.transition", to("s", c.to, "via", c.via), head))[0]; rec.Code != c.code {
-			t.Errorf("from init through %v to %s: %v, want %v", c.via, c.to, rec.Code, c.code)
-		}
-	}
-
-	denied := computing("s", []effect.Effect{deletesHome}, "via", []any{"active"})
-	wantReason(t, r.want(pci.RejectFateViolation, a.Sign("session.transition", denied, head)), "fate-rule-denies")
-	r.want(pci.Success, a.Sign("session.transition", to("s", "failed", "via", []any{"active"}), head))
-	if s, err := r.view().Session("s"); err != nil || s.Failed != 1 {
-		t.Errorf("after a step through active to failed, the session is %+v, %v; want one failure", s, err)
-	}
-}
-
 func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
@@ -310,4 +269,13 @@ func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
 	if err := fsm.Check(t.Context(), r.st, fsm.Config{Region: "a"}, quiet); !errors.Is(err, fsm.ErrDiverged) || !strings.Contains(err.Error(), "parent") {
 		t.Errorf("a row with another parent gives %v", err)
 	}
+}
+
+// loop signs one call more than a new session of the tier nano allows.
+func loop(agent *fsmtest.Sender, id string) []*pci.Envelope {
+	calls := []*pci.Envelope{agent.Sign("session.transition", to(id, "computing", "tier", "nano"), agent.Document)}
+	for i := range budget.Nano.Calls() {
+		calls = append(calls, agent.Sign("session.transition", to(id, "computing", "previous", "done"), headOf(calls[i])))
+	}
+	return calls
 }

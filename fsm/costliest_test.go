@@ -102,7 +102,7 @@ func crowded(id string) map[string]any {
 	return d
 }
 
-// branched gives a crowded session almost the largest number of tips, and returns them. Each has a budget.
+// branched gives a crowded session almost the largest number of tips, and returns them.
 func branched(r *rig, a *fsmtest.Sender, id string, less int) []string {
 	head := r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
@@ -147,7 +147,7 @@ func costliest() []worst {
 		{
 			name:         "most rules and effects",
 			constitution: manyRules,
-			sign:         step("computing", "operation_type", "execute", "effects", manyEffects()),
+			sign:         step("computing", "effects", manyEffects()),
 		},
 		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			return a.Sign("session.branch", map[string]any{"session": id, "name": strings.Repeat("n", session.NameBytesMax)}, branched(r, a, id, 1)[0])

@@ -56,7 +56,7 @@ func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write)
 
 	head := accept(agent.Sign("session.open", open("s"), "")).Head
 	for _, state := range []string{"active", "computing"} {
-		head = accept(agent.Sign("session.transition", to("s", state, "task", "plan", "spent", map[string]any{"tokens": 1}), head)).Head
+		head = accept(agent.Sign("session.transition", to("s", state, "observation", 0.5, "meta", reportedDenial, "spent", map[string]any{"tokens": 1}), head)).Head
 	}
 
 	accept(agent.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head))
@@ -162,8 +162,8 @@ func readAll(m *fsm.Machine) {
 	_, _ = v.Voters()
 	_, _ = v.History("s", 0, 10)
 	_, _ = v.Session("s")
-	_, _ = v.Conduct("x")
-	_, _ = v.Limited(10)
+	_, _ = v.Conduct("x", 0)
+	_, _ = v.OpenBreakers(0)
 	_, _ = v.Spending("", 10)
 	_, _ = v.AgentSpending("x")
 	_, _ = v.Market()

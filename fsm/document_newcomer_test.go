@@ -60,6 +60,7 @@ func removesRegionB(d *federation.Document) { d.Regions = d.Regions[:1] }
 func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
 	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
+		d.IhsanScore = 0.99
 	})
 	rec := r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
 	if rec.Accepted() {
@@ -142,7 +143,7 @@ func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
 	}
 }
 
-// A thief raises the minimum scores above what `bizra federation propose` claims.
+// A thief raises the minimum scores above what the signer claims.
 func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
 	if rec := adoptWithKey(r, "a-operator", r.Fed.Next(func(d *federation.Document) {

@@ -18,17 +18,12 @@ func TestSessionRecordIsCBOR(t *testing.T) {
 	}
 
 	records := rapid.Make[sessionRecord]()
-	sums := rapid.OneOf(rapid.Float64Range(0, 1e9), rapid.SampledFrom([]float64{
-		0, 1, 0.75, 2048, 2049, 65504, 65536, 0x1p-24, 0x1p-25, 1<<24 + 1,
-	}))
 	rapid.Check(t, func(t *rapid.T) {
 		r := records.Draw(t, "record")
-		r.SNRSum = sums.Draw(t, "sum")
 		if rapid.Bool().Draw(t, "without lists") {
 			r.Session.Agents = nil
 			r.Session.Tips = nil
 			r.Unit = nil
-			r.Budgets = nil
 		}
 
 		want, err := enc.enc.Marshal(&r)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -55,6 +54,7 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	out.Reason, out.Head, out.Record, out.Session = ascii(64), ascii(64), ascii(64), ascii(session.IDBytesMax)
 	out.Trials = slices.Repeat([]string{rule}, 2*constitution.TrialsMax)
 	out.Unlicensed.Owner = id
+	out.Agent.Owner = id
 	out.Ruling.Rule, out.Ruling.Approver, out.Ruling.ApprovedBy = rule, id, id
 	out.Ruling.Above.Sum = strings.Repeat("\x01", effect.ArgumentBytesMax)
 
@@ -68,13 +68,8 @@ func largestOutcome(t *testing.T) outcome.Proof {
 	}
 	out.Ruling.Effect = effect.Effect{Does: effect.Write, What: effect.Memory, Where: effect.InProject, Labels: labels}
 
-	// There is at most one gap for each part of the scores. One of them names a verb for each effect.
-	const parts = 13
-	out.Fate.Gaps = make([]fate.Gap, parts)
-	for i := range out.Fate.Gaps {
-		fillLongest(reflect.ValueOf(&out.Fate.Gaps[i]).Elem())
-	}
-	out.Fate.Gaps[0].Words = slices.Repeat([]string{ascii(16)}, effect.Max)
+	// The constitution's declaration of a tool adds one effect without labels. checkAnalysis makes room for the others.
+	out.Added = []effect.Effect{{Does: effect.Delete, What: effect.Service, Where: effect.UnknownPlace}}
 	return out
 }
 
@@ -93,6 +88,10 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 
 		text, err := entry.appendChecked(nil)
 		size := len(text) - len(null) + pci.EnvelopeBytesMax
+		if out.Fate != nil {
+			size += len(`"input_analysis":,`) + analysisRoomBytes
+		}
+
 		t.Logf("the entry of a %s has at most %d bytes", name, size)
 		if err != nil || size > ledger.EntryBytesMax {
 			t.Errorf("the entry of a %s has %d bytes (%v), want at most %d", name, size, err, ledger.EntryBytesMax)
@@ -101,19 +100,15 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 }
 
 func TestAppendRefusesWhatCannotBeParsed(t *testing.T) {
-	words := func(count, size int) *fate.ScoreDecision {
-		gap := fate.Gap{Words: slices.Repeat([]string{strings.Repeat("x", size)}, count)}
-		return &fate.ScoreDecision{Gaps: []fate.Gap{gap}}
-	}
-
+	large := largestOutcome(t).Ruling.Effect
 	for name, out := range map[string]outcome.Proof{
 		"a long text":     {Reason: strings.Repeat("x", 65)},
 		"an unknown code": {Code: 105},
 		"many texts":      {Details: outcome.Details{Trials: make([]string, 65)}},
 		"a long item":     {Details: outcome.Details{Trials: []string{strings.Repeat("x", 73)}}},
 		"many numbers":    {Details: outcome.Details{Market: &outcome.Trade{Lapsed: make([]int64, 129)}}},
-		"many objects":    {Details: outcome.Details{Fate: &fate.ScoreDecision{Gaps: make([]fate.Gap, 33)}}},
-		"many bytes":      {Details: outcome.Details{Fate: words(64, 1024)}},
+		"many objects":    {Details: outcome.Details{Added: slices.Repeat([]effect.Effect{effect.UnknownTool()}, 34)}},
+		"many bytes":      {Details: outcome.Details{Added: slices.Repeat([]effect.Effect{large}, 33)}},
 	} {
 		m, err := Open(store.NewMemory(), Config{Region: "a"})
 		if err != nil {

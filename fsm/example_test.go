@@ -100,29 +100,9 @@ func TestGovernanceNumbers(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	b, th := c.Breaker, c.Thresholds
-	for name, value := range map[string]any{
-		"after":                b.After,
-		"throttle_below":       b.ThrottleBelow,
-		"restore_above":        b.RestoreAbove,
-		"mute_after":           b.MuteAfter,
-		"mute_below":           b.MuteBelow,
-		"probation_failures":   b.ProbationFailures,
-		"throttled_per_minute": b.ThrottledPerMinute,
-		"mute_ms":              fmt.Sprintf("%d minutes", b.MuteMillis/60_000),
-		"mute_ms_max":          fmt.Sprintf("%d hour", b.MuteMillisMax/3_600_000),
-	} {
-		if want := fmt.Sprintf("%#q (%v)", name, value); !strings.Contains(string(doc), want) {
-			t.Errorf("the document does not say %s", want)
-		}
-	}
-
-	for _, want := range []string{
-		fmt.Sprintf("After %d outcomes\n(`pass_rate_after`)", th.PassRateAfter),
-		fmt.Sprintf("m + %.2f (`pass_rate_margin`)", th.PassRateMargin),
-	} {
-		if !strings.Contains(string(doc), want) {
-			t.Errorf("the document does not say %s", want)
+	for name, value := range map[string]any{"open_below": c.Breaker.OpenBelow, "close_at": c.Breaker.CloseAt} {
+		if want := fmt.Sprintf("%s` (%v)", name, value); !strings.Contains(string(doc), want) {
+			t.Errorf("the document does not say `%s", want)
 		}
 	}
 }

@@ -89,7 +89,7 @@ func TestJudgeStepPredictsDenials(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := fsm.JudgeStep(&con, nil, data, 1, false); err != nil || got.Reason != c.reason {
+		if got, err := fsm.JudgeStep(fsm.CallContext{Policy: con.Policy(nil), ClaimedSNR: 1}, data); err != nil || got.Reason != c.reason {
 			t.Errorf("%s: got the reason %q, %v; want %q", name, got.Reason, err, c.reason)
 		}
 	}

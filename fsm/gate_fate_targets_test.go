@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
@@ -24,7 +25,7 @@ func withDefaultRules(t *testing.T) (*rig, *fsmtest.Sender) {
 		d.Constitution.Labels = builtIn.Labels
 		d.Constitution.Rules = builtIn.Rules
 	}))
-	alice := r.registered("alice")
+	alice := r.attended("alice")
 	return r, alice
 }
 
@@ -57,7 +58,7 @@ func TestNoiseHoldsAStep(t *testing.T) {
 		if held.Ruling.Rule != effect.OutsideRule || held.Ruling.Effect != sendsOutside {
 			t.Errorf("%+v: the ruling is %+v, want the default rule with the effect's origin", c, held.Ruling)
 		}
-		if held.Targets.MeasuredSNR != c.snr || held.Fate.Scores.Ethics != c.snr || held.Targets.String() != c.text {
+		if held.Targets.MeasuredSNR != c.snr || held.Fate.Scores.Ethics.Reason != fate.ReasonRuleAsks || held.Targets.String() != c.text {
 			t.Errorf("the step has the rating %v and the scores %+v, want %+v", held.Targets, held.Fate.Scores, c)
 		}
 	}

@@ -27,7 +27,7 @@ func (h *gatehouse) calls(label, tool string, more ...any) *pci.Envelope {
 
 	sender := h.fed.Agent(h.agent(label).ID, h.now)
 	sender.Key = fsmtest.Key(label)
-	step := to(session, "computing", append(more, "tool", tool, "via", []any{"active"})...)
+	step := to(session, "computing", append(more, "tool", tool)...)
 	return sender.Sign(action.SessionTransition, step, opened.Head, h.fresh)
 }
 
@@ -89,7 +89,7 @@ func TestAnAmountThatIsNotValidExceedsTheLimit(t *testing.T) {
 
 func TestAnApprovedCallCountsToo(t *testing.T) {
 	h := newGatehouse(t, withLayer(strings.Replace(refundsLimit, "deny", "ask", 1)))
-	h.replicas("one")
+	h.admit(grant.Laptop, "one")
 
 	h.accepted(h.refunds("one", 600, "approval", "click"))
 	h.refuses(h.refunds("one", 1), "approval-needed")
@@ -118,9 +118,9 @@ func TestARuleOnTrialIsOnlyRecorded(t *testing.T) {
 	}
 }
 
-func TestAStepWithoutAToolIsSelectedByItsOperation(t *testing.T) {
+func TestACallNeedsATool(t *testing.T) {
 	h := newGatehouse(t, withLayer(noMail))
 	h.replicas("one")
 
-	h.refuses(h.calls("one", "", "operation", "mail"), ruleDenies)
+	h.want(pci.RejectSchema, h.calls("one", ""))
 }

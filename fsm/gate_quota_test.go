@@ -55,7 +55,7 @@ func TestQuotas(t *testing.T) {
 				}
 
 				until := (began/c.window + 1) * c.window
-				if refused.Code != pci.RejectRateLimited || refused.Agent == nil || int64(refused.Agent.Until) != until || refused.Agent.Breaker != outcome.Clear {
+				if refused.Code != pci.RejectRateLimited || refused.Agent == nil || int64(refused.Agent.Until) != until || refused.Agent.Breaker != outcome.BreakerClosed {
 					t.Fatalf("beyond the quota: %+v, %+v; want until %d", refused, refused.Agent, until)
 				}
 				if text := refused.Message(); !strings.Contains(text, "Try again from 2026-03-0") || !strings.Contains(text, "alice") {
@@ -63,7 +63,7 @@ func TestQuotas(t *testing.T) {
 				}
 
 				r.want(pci.Success, b.Sign("session.open", open(fmt.Sprintf("of-bob-%d", r.size())), ""))
-				if got, err := r.view().Conduct("alice"); err != nil || int64(got.Until) != until || got.Outcomes != 0 || got.Refused != 0 ||
+				if got, err := r.view().Conduct("alice", 0); err != nil || int64(got.Until) != until || got.Reputation != cleanReputation || got.Refused != 0 ||
 					got.Quotas.Day.Proofs < int64(entries) || got.Quotas.Minute.Bytes <= int64(bytes) || got.Quotas.Minute.Bytes > 2*int64(bytes) {
 					t.Errorf("the view shows %+v, %v", got, err)
 				}
@@ -80,7 +80,7 @@ func TestQuotas(t *testing.T) {
 				r.want(pci.RejectInvariantFailed, r.fed.Operator("a", r.now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}, "",
 					func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint(name, r.size())).Seed() }))
 			}
-			r.checkBreakers("")
+			r.checked()
 		})
 	}
 }
@@ -149,7 +149,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 	}
 
 	for id, shared := range map[string]bool{"sybil-1": true, "registered": false} {
-		if c, err := r.view().Conduct(id); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
+		if c, err := r.view().Conduct(id, 0); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
 			t.Errorf("Conduct(%s) = %+v, %v; want Shared %t, with %d proofs if so and else 1", id, c, err, shared, quota)
 		}
 	}

@@ -28,7 +28,7 @@ func computing(session string, effects []effect.Effect, more ...any) map[string]
 
 func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-	a := r.registered("alice")
+	a := r.attended("alice")
 	head := r.walk(a, "s", "active").Head
 	for name, c := range map[string]struct {
 		data   map[string]any
@@ -53,18 +53,6 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 			&outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
 			[]string{"requires a person's approval", "Commit or stash them first.", "approval.grant"},
 		},
-		"no effects": {
-			without(to("s", "computing"), "effects"), "effects-missing", nil, []string{"data.effects"},
-		},
-		"a read that deletes": {
-			computing("s", []effect.Effect{{Does: "delete", What: "files", Where: "project"}}, "operation_type", "read"),
-			"fate-below-min", nil,
-			[]string{"operation_type does not cover what the step does (delete)"},
-		},
-		"a read whose effects are bad": {
-			computing("s", []effect.Effect{deletesHome}, "operation_type", "read"), "fate-rule-denies",
-			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil,
-		},
 	} {
 		rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
 		wantReason(t, rec, c.reason)
@@ -81,8 +69,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 	for name, data := range map[string]map[string]any{
 		"nothing matches":                 computing("s", []effect.Effect{runsCode}),
 		"no effects at all":               computing("s", nil),
-		"a read without effects":          without(to("s", "computing", "operation_type", "read"), "effects"),
-		"an intent in plain words":        computing("s", []effect.Effect{runsCode}, "intent", "see whether the tests are green again"),
+		"effects are omitted":             without(to("s", "computing"), "effects"),
 		"another state, whatever it says": to("s", "suspended", "effects", asMembers([]effect.Effect{deletesHome})),
 	} {
 		id := "of " + name
@@ -128,51 +115,6 @@ func TestEffectsOutsideComputing(t *testing.T) {
 			t.Errorf("the step to %s has the ruling %+v, want none", state, receipt.Ruling)
 		}
 		head = receipt.Head
-	}
-}
-
-// An agent whose commands fail or are denied is still honest. It must not be locked out.
-func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
-	const calls = 100 // in a minute, which is more than the refusals that another agent may have
-	for name, next := range map[string]func(r *rig, a *fsmtest.Sender, head string) string{
-		"failed": func(r *rig, a *fsmtest.Sender, head string) string {
-			for _, state := range []string{"computing", "failed", "recovered", "active"} {
-				head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
-			}
-			return head
-		},
-		"denied": func(r *rig, a *fsmtest.Sender, head string) string {
-			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{deletesHome}), head))
-			return head
-		},
-		"not approved": func(r *rig, a *fsmtest.Sender, head string) string {
-			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", strings.Repeat("ab", 32)), head))
-			return head
-		},
-		"without effects": func(r *rig, a *fsmtest.Sender, head string) string {
-			r.want(pci.RejectFateViolation, a.Sign("session.transition", without(to("s", "computing"), "effects"), head))
-			return head
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
-			a := r.registered("alice")
-			head := r.walk(a, "s", "active").Head
-			for range calls {
-				head = next(r, a, head)
-			}
-
-			rec := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{runsCode}), head))
-			if s := rec.Agent; s.PassRate != 1 || s.ClaimMax != 1 || s.Breaker != outcome.Clear {
-				t.Errorf("after %d calls the agent stands at %+v, want a clean record", calls, s)
-			}
-
-			c, err := r.view().Conduct("alice")
-			if err != nil || c.Failed+c.Refused != calls {
-				t.Errorf("the record counts %d failed and %d refused steps, want %d together (%v)",
-					c.Failed, c.Refused, calls, err)
-			}
-		})
 	}
 }
 

@@ -44,7 +44,13 @@ func TestGoldenCommands(t *testing.T) {
 	}
 
 	t.Run("commands", func(t *testing.T) {
-		newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, memoryRule(effect.Ask, "remote"))).check(t, "testdata/commands.golden", met)
+		g := newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, declaresRefund, memoryRule(effect.Ask, "remote")))
+		g.check(t, "testdata/commands.golden", met)
+
+		features := map[string]int{}
+		g.r.countFeatures(features)
+		wantFeatures(t, features)
+		g.r.checked()
 	})
 	t.Run("market", func(t *testing.T) {
 		g := newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Lenient, fsmtest.Market))
@@ -124,7 +130,8 @@ func (g *golden) compare(t *testing.T, file string) {
 
 // goldenRuleDecisions are the reasons of the rules and of memories that the log must trigger.
 var goldenRuleDecisions = []string{
-	"fate-rule-denies", "effects-missing", "approval-unknown", "approval-expired", "approval-spent",
+	"fate-rule-denies", "fate-below-min", "approval-unknown", "approval-expired", "approval-spent",
+	"budget-exceeded", "budget-tier-fixed", "no-running-call", "analysis-stale",
 	"memory-exists", "memory-gone", "memory-scope-differs", "memory-of-another-owner",
 }
 
@@ -183,15 +190,13 @@ func (g *golden) apply(data []byte) fsm.Result {
 }
 
 func (g *golden) submit(envs ...*pci.Envelope) {
-	canonical := make([][]byte, len(envs))
-	for i, e := range envs {
-		canonical[i] = e.Canonical()
+	for _, e := range envs {
 		if len(g.sent) < 500 {
 			g.sent = append(g.sent, e)
 		}
 	}
 
-	for _, rec := range g.apply(fsm.EncodeProofs(g.r.now, canonical)).Receipts {
+	for _, rec := range g.apply(g.r.withAnalyses(envs, g.analysis)).Receipts {
 		g.codes[rec.Code]++
 		g.reasons[rec.Reason]++
 		if rec.Ruling != nil && rec.Ruling.Approval == outcome.ApprovalSigned {
@@ -220,11 +225,21 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 	}
 }
 
+// analysis returns what the leader found in a call. Most calls are harmless.
+func (g *golden) analysis() *outcome.Analysis {
+	if g.dice(4) > 0 {
+		return finds(runsCode)
+	}
+	return pick(g, someAnalyses())
+}
+
 func (g *golden) enroll() {
 	g.names++
 	a := g.r.fed.Agent(fmt.Sprintf("agent-%d", g.names), g.r.now)
 	g.operator.NowMillis = g.r.now
-	g.submit(g.operator.Register("a", a))
+	data := register(a.AgentID, hexKey("agent-"+a.AgentID), "owner-of-"+a.AgentID)
+	data["attended"] = g.names%2 == 0
+	g.submit(g.operator.Sign(action.AgentRegister, data, ""))
 	g.agents = append(g.agents, a)
 }
 
@@ -262,7 +277,11 @@ func (g *golden) next() {
 			g.flood()
 		}
 		g.submit(g.proof())
-	case 10, 11, 12:
+	case 10:
+		a := pick(g, g.agents[:4])
+		a.NowMillis = g.r.now
+		g.submit(loop(a, fmt.Sprint("loop", g.commands))...)
+	case 11, 12, 13:
 		g.memorize()
 	default:
 		g.submit(g.proof())
@@ -300,7 +319,9 @@ func (g *golden) operate() {
 		"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
 		"node": fmt.Sprintf("%x", fsmtest.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
 	}
-	switch g.dice(10) {
+	switch g.dice(11) {
+	case 10:
+		g.submit(g.operator.Sign(action.AgentReset, inMarket("agent_id", pick(g, g.agents[:2]).AgentID), ""))
 	case 9:
 		const rule = `- {name: few, deny: {does: run, who: "team:t"}, above: {limit: 1, per: hour}, trial: %t}`
 		g.submit(g.operator.Sign(action.RegionRules, g.r.layerData(fmt.Sprintf(rule, g.dice(2) == 0)), ""))
@@ -339,7 +360,7 @@ func (g *golden) call() string { return strings.Repeat(fmt.Sprintf("%02x", g.dic
 
 // judged gives a step into computing some effects. Some are denied, and some need an approval.
 func (g *golden) judged(d map[string]any) {
-	switch g.dice(12) {
+	switch g.dice(24) {
 	case 0:
 		d["effects"] = asMembers([]effect.Effect{deletesHome})
 	case 1:
@@ -347,14 +368,16 @@ func (g *golden) judged(d map[string]any) {
 	case 2, 3, 4:
 		d["effects"], d["approval"] = asMembers([]effect.Effect{discardsEdits}), g.call()
 	case 5:
-		d["operation_type"] = pick(g, []string{"read", "write", "delete", "send"})
+		d["effects"] = []any{}
+	case 7:
+		d["tool"] = "refund"
 	case 6:
 		d["effects"] = asMembers([]effect.Effect{discardsEdits})
 		d["request"] = map[string]any{"sha256": g.call(), "length": 1, "entropy": 0.0}
 	}
 }
 
-// flood makes an agent exceed its limit of refusals in a minute.
+// flood makes an agent exceed its limit of refusals in a minute. Its clicks then open its breaker, unless it is attended.
 func (g *golden) flood() {
 	a := pick(g, g.agents[:2])
 	a.NowMillis = g.r.now
@@ -362,7 +385,13 @@ func (g *golden) flood() {
 	for range 65 {
 		batch = append(batch, a.Sign("session.open", open("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
+
+	clicks := to(fmt.Sprint("clicks", g.commands), "computing", "approval", "click")
+	for range 40 {
+		batch = append(batch, a.Sign("session.transition", clicks, a.Document))
+	}
 	g.submit(batch...)
+	g.submit(loop(a, fmt.Sprint("loop", g.commands))...)
 }
 
 // proof makes one proof of an agent. Most are steps that can be accepted.
@@ -448,7 +477,14 @@ func (g *golden) open(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope 
 		g.opened++
 	}
 
-	return a.Sign("session.open", open(id, others...), "", change)
+	tier := pick(g, []string{"nano", "nano", "macro"})
+	if g.dice(8) == 0 {
+		return a.Sign("session.transition", to(id, "computing", "tier", tier), a.Document, change)
+	}
+
+	data := open(id, others...)
+	data["tier"] = tier
+	return a.Sign("session.open", data, "", change)
 }
 
 // fault returns a defect for a proof's envelope. Usually there is none.
@@ -484,7 +520,7 @@ func (g *golden) fault() func(*pci.Draft) {
 func (g *golden) transition(id string, at goldenTip) map[string]any {
 	next := "active"
 	if ways := at.state.Successors(); len(ways) > 0 {
-		// The last choices end the session or fail, which counts against the agent.
+		// The last choices end the session or fail.
 		way := ways[min(g.dice(2*len(ways)), g.dice(len(ways)))]
 		if way == session.Failed && !g.careless && g.dice(10) > 0 {
 			way = ways[0]
@@ -496,30 +532,18 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 		next = pick(g, states)
 	}
 
-	var via []any
-	if s, _ := session.ParseState(next); s.Passable() && g.dice(3) == 0 {
-		via, next = []any{next}, s.Successors()[0].String()
-		if s == session.Committed && g.dice(2) == 0 {
-			via, next = append(via, next), "computing"
-		}
+	if g.dice(2) == 0 {
+		next = "computing"
 	}
 
-	words := []string{"read", "write", "plan", "review", "build", "test", "deploy", "ask"}
-	operation := pick(g, words) + "_" + pick(g, words)
 	d := to(id, next)
-	if via != nil {
-		d["via"] = via
-	}
-
-	d["operation"], d["operation_type"] = operation, pick(g, []string{"tool", "model", "shell", "http"})
-	d["intent"] = strings.ReplaceAll(operation, "_", " ")
-	d["task"] = pick(g, []string{"echo", "lookup", "summarize", "plan", "debug", "architect", "proof", "transform"})
 	d["input"] = map[string]any{"text": g.text(), "n": g.dice(1 << 20), "share": float64(g.dice(1<<20)) / (1 << 18)}
-	d["meta"] = map[string]any{"description": g.text(), "knowledge_gap": float64(g.dice(101)) / 100}
-	d["observation"] = float64(g.dice(1<<16)) / (1 << 16)
-	switch at.state { // in these a budget has been allocated
-	case session.Computing, session.Validated, session.Committed:
-		d["use"] = map[string]any{"tokens": g.dice(30), "time_ms": g.dice(100)}
+	d["meta"] = map[string]any{"description": g.text()}
+	if g.dice(2) == 0 {
+		d["observation"] = float64(g.dice(1<<16)) / (1 << 16)
+	}
+	if at.state == session.Computing && next == "computing" && g.dice(4) > 0 {
+		d["previous"] = pick(g, []string{"done", "done", "failed"})
 	}
 
 	if g.commands%3 == 0 {
@@ -539,11 +563,11 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	case 0:
 		delete(d, "effects")
 	case 1:
-		d["meta"] = map[string]any{"pii_detected": true}
+		d["meta"] = reportedDenial
 	case 2:
-		d["meta"] = map[string]any{"rationale": "x", "toxicity_detected": true, "ethics_violation": false}
+		d["previous"] = "done"
 	case 3:
-		d["use"] = map[string]any{"tokens": 1 << 40, "time_ms": 0}
+		d["tier"] = "mega"
 	case 4:
 		d["observation"] = 1.5
 	case 5:
@@ -551,11 +575,7 @@ func (g *golden) transition(id string, at goldenTip) map[string]any {
 	case 6:
 		d["type"], d["reason"] = "recovery", "again"
 	case 7:
-		for _, name := range []string{
-			"operation", "operation_type", "intent", "task", "input", "meta", "observation", "use",
-		} {
-			delete(d, name)
-		}
+		without(d, "input", "meta", "observation")
 	}
 
 	return d

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
@@ -148,7 +150,7 @@ func TestLastingRecordsAreLimited(t *testing.T) {
 	})
 }
 
-// The largest envelope meets the most rules on trial, and the most labels.
+// The largest envelope meets the largest analysis that it allows, the most rules on trial, and the most labels.
 func TestEveryEntryCanBeParsed(t *testing.T) {
 	var trials string
 	for i := range 32 {
@@ -157,7 +159,7 @@ func TestEveryEntryCanBeParsed(t *testing.T) {
 	asks := "- {name: " + strings.Repeat("a", 64) + ", ask: {does: run}, above: {limit: 1, per: day, sum: amount}}\n"
 	h := newGatehouse(t, withLayer(trials+asks))
 	h.accepted(h.setsRules(trials))
-	h.replicas("one")
+	h.admit(grant.Laptop, "one")
 
 	var labels []any
 	for i := range 65 {
@@ -168,7 +170,10 @@ func TestEveryEntryCanBeParsed(t *testing.T) {
 		return h.refunds("one", 900, "effects", effects, "approval", "click", "input", strings.Repeat("x", padding))
 	}
 
-	got := h.want(pci.Success, step(pci.EnvelopeBytesMax-len(step(0).Canonical())))
+	analysis := &outcome.Analysis{Held: slices.Repeat([]string{strings.Repeat("c", 94)}, 10)}
+	got := h.analyzed(step(pci.EnvelopeBytesMax-len(step(0).Canonical())), analysis)
+	wantAccepted(t, got)
+
 	text, err := h.view().EntryText(got.Index)
 	if err == nil {
 		_, err = fsm.ParseEntry(text)

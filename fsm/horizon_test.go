@@ -280,7 +280,8 @@ func TestHorizonShortensTheHistoryOfASession(t *testing.T) {
 func TestHorizonSweepsWhatTrafficLeaves(t *testing.T) {
 	s := newShop(t, byAnybody+refundsLimit)
 	s.adoptHistoryDays(2)
-	s.accepted(s.refunds("one", 1, "approval", outcome.ApprovalClick, "spent", map[string]any{"tokens": 5},
+	s.accepted(s.approves("boss", s.waits(1)))
+	s.accepted(s.refunds("one", 1, "approval", fmt.Sprintf("%x", refundCall(1)), "spent", map[string]any{"tokens": 5},
 		"serial", map[string]any{"machine": "pod", "series": "a", "number": 3}))
 	for amount := range int64(3 * fsm.SweptMax) {
 		s.waits(amount)
@@ -289,7 +290,8 @@ func TestHorizonSweepsWhatTrafficLeaves(t *testing.T) {
 	laptop := &numberer{rig: s.rig, agent: s.registered("alice"), sessions: 1000}
 	laptop.send(pci.Success, "laptop", "a", 1)
 	stays := map[string]int{
-		"Sconduct/": 1, "Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,
+		"Sconduct/": 2, // of alice and the approver
+		"Scounted/": 0, "Sgap/": 0, "Slimit/": 0, "Snumbering/": 1, "Srequest/": 0, "Sspending/agent/": 0,
 	}
 	s.workDays(2)
 	for name, later := range stays {

@@ -194,14 +194,8 @@ func FuzzParseEntry(f *testing.F) {
 	f.Add(e.AppendCanonical(nil))
 	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{
 		Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
-		Fate: &fate.ScoreDecision{
-			Composite: 0.5,
-			Threshold: 0.95,
-			Gaps: []fate.Gap{
-				{Part: fate.PartEffects, Required: true, Words: []string{"naïve", "😀"}},
-				{Part: fate.PartSNR, Least: 0.95},
-			},
-		},
+		From: "active", Added: []effect.Effect{deletesHome},
+		Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 0.5}, 0.95)),
 		Ruling: &outcome.RuleDecision{
 			Rule:     "r",
 			Verdict:  effect.Ask,
@@ -209,37 +203,13 @@ func FuzzParseEntry(f *testing.F) {
 			Approval: outcome.ApprovalSigned,
 			Approver: "öp",
 		},
-		Budget: &outcome.Budget{
-			Task:      budget.Plan,
-			Tier:      budget.Macro,
-			Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true},
-			Over:      &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1},
-		},
-		Agent: &outcome.AgentStatus{
-			Outcomes:   3,
-			PassRate:   0.9,
-			ClaimMax:   1,
-			EnoughFrom: outcome.Time(start),
-			Reputation: 0.7,
-			Breaker:    outcome.Probation,
-			Until:      outcome.Time(start),
-		},
+		Budget: &outcome.Budget{Tier: budget.Nano, Calls: 1, Limit: 7},
+		Agent:  &outcome.AgentStatus{Owner: "ö", Reputation: 0.4, Breaker: outcome.BreakerOpen, Closes: outcome.Time(start)},
 	}}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{
-		Kind:       fsm.EntryBreaker,
-		Region:     "a",
-		Index:      8,
-		TimeMillis: start,
-		Outcome: fsm.Outcome{
-			Breaker: &fsm.BreakerDecision{
-				AgentID:     "x",
-				From:        outcome.Throttled,
-				To:          outcome.Muted,
-				Belief:      0.4,
-				UntilMillis: start,
-			},
-		},
+	e.Analysis = &outcome.Analysis{
+		Guard: "1", Effects: []effect.Effect{deletesHome}, DryRun: true, Gap: outcome.GapFolders,
+		Amounts: []outcome.Amount{{Argument: "😀", Millionths: -1}}, Cleared: []string{"a"}, Held: []string{"b"},
 	}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -13,9 +14,13 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/prefixtree"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
@@ -32,7 +37,7 @@ type workload struct {
 	heads  map[string][]string // tips that some step made, stale ones among them
 	states map[string]string   // of heads
 	codes  map[pci.Code]int
-	bad    bool // a stretch in which most steps say nothing of themselves
+	bad    bool // a stretch in which most steps report a denial
 }
 
 func newWorkload(r *rig) *workload {
@@ -40,6 +45,7 @@ func newWorkload(r *rig) *workload {
 	for _, id := range []string{"alice", "bob", "carol"} {
 		w.agents = append(w.agents, r.registered(id))
 	}
+	w.agents = append(w.agents, r.fed.Agent("newcomer", r.now))
 	return w
 }
 
@@ -65,9 +71,11 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 		change = func(d *pci.Draft) { d.Nonce = [32]byte{1} }
 	case 2:
 		change = func(d *pci.Draft) { d.PolicyHash = "x" }
+	case 3:
+		change = snr(0.5)
 	}
 
-	switch rapid.IntRange(0, 9).Draw(t, "kind") {
+	switch rapid.IntRange(0, 15).Draw(t, "kind") {
 	case 0:
 		return a.Sign("session.open", open(id, "zoe"), "", change)
 	case 1:
@@ -92,36 +100,46 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 			"region": "a", "op": "add", "name": "n",
 			"node": fmt.Sprintf("%x", fsmtest.Key(id).Public()),
 		}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("v", w.r.index)).Seed() })
+	case 5:
+		return w.r.byOperator("agent.reset", inMarket("agent_id", a.AgentID))
 	default:
-		return a.Sign("session.transition", w.transition(t, id, head), head, change)
+		return a.Sign("session.transition", w.transition(t, id, head), cmp.Or(head, a.Document), change)
 	}
 }
 
-// transition draws a step with its description, observation, task and use.
+// transition draws a step with its observation, tier and result.
 func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 	next := states
 	if from, known := session.ParseState(w.states[head]); known && len(from.Successors()) > 0 && rapid.IntRange(0, 3).Draw(t, "legal") > 0 {
-		next = nil
+		next = []string{"computing", "computing"}
 		for _, s := range from.Successors() {
 			next = append(next, s.String())
 		}
 	}
 
 	d := to(id, rapid.SampledFrom(next).Draw(t, "to"), "observation", rapid.Float64Range(0, 1).Draw(t, "observation"))
-	if w.bad || rapid.IntRange(0, 9).Draw(t, "bare") == 0 {
-		delete(d, rapid.SampledFrom([]string{"intent", "operation_type", "input", "meta"}).Draw(t, "without"))
+	if rapid.IntRange(0, 5).Draw(t, "has tier") == 0 {
+		d["tier"] = "nano"
 	}
-	if rapid.Bool().Draw(t, "has task") {
-		d["task"] = rapid.SampledFrom([]string{"echo", "lookup", "reason", "debug", "research"}).Draw(t, "task")
+	if w.states[head] == "computing" && rapid.Bool().Draw(t, "reports") {
+		d["previous"] = rapid.SampledFrom([]string{"done", "failed"}).Draw(t, "previous")
 	}
-	if rapid.IntRange(0, 3).Draw(t, "uses") == 0 {
-		d["use"] = map[string]any{
-			"tokens":  rapid.IntRange(0, 4000).Draw(t, "tokens"),
-			"time_ms": rapid.IntRange(0, 4000).Draw(t, "millis"),
-		}
+	if w.bad {
+		d["meta"] = reportedDenial
 	}
-
 	return d
+}
+
+// runAway lets an agent make some denied calls, and then loop until its breaker or its budget stops it.
+func (w *workload) runAway(t *rapid.T) {
+	a := rapid.SampledFrom(w.agents).Draw(t, "agent")
+	a.NowMillis = w.r.now
+	id := fmt.Sprint("loop", w.r.index)
+
+	for range rapid.IntRange(0, 4).Draw(t, "violations") {
+		w.r.analyzed(a.Sign("session.transition", to(id, "computing"), a.Document), finds(deletesHome))
+	}
+	w.r.submit(loop(a, id)...)
 }
 
 func (w *workload) step(t *rapid.T) {
@@ -136,6 +154,9 @@ func (w *workload) step(t *rapid.T) {
 		w.r.sealed()
 		return
 	}
+	if rapid.IntRange(0, 12).Draw(t, "restart") == 0 {
+		w.r.open() // the replay keeps its caches, so it must agree with what is read from the store
+	}
 	if rapid.IntRange(0, 12).Draw(t, "turn") == 0 {
 		w.bad = !w.bad
 	}
@@ -145,7 +166,10 @@ func (w *workload) step(t *rapid.T) {
 		envs = append(envs, w.draw(t))
 	}
 
-	for _, rec := range w.r.submit(envs...) {
+	command := w.r.withAnalyses(envs, func() *outcome.Analysis {
+		return rapid.SampledFrom(someAnalyses()).Draw(t, "analysis")
+	})
+	for _, rec := range w.r.apply(command).Receipts {
 		w.codes[rec.Code]++
 		if rec.Head != "" {
 			w.heads[rec.Session] = append(w.heads[rec.Session], rec.Head)
@@ -154,48 +178,32 @@ func (w *workload) step(t *rapid.T) {
 	}
 }
 
-// mend makes every agent succeed for a while, so that breakers pass through all their states.
-func (w *workload) mend() {
-	for _, a := range w.agents {
-		w.r.now += 600_000
-		a.NowMillis = w.r.now
-		head := w.r.submit(a.Sign("session.open", open("mended-by-"+a.AgentID), ""))[0].Head
-		for i := range 12 {
-			w.r.now += 15_000
-			a.NowMillis = w.r.now
-			if rec := w.r.submit(a.Sign("session.transition", to("mended-by-"+a.AgentID, round[i%len(round)]), head))[0]; rec.Accepted() {
-				head = rec.Head
-			}
-		}
-	}
-}
+var round = []string{"active", "computing", "validated", "committed"}
 
 // TestStateIsAFunctionOfTheEntries drives the machine with Raft commands and then
 // derives everything again from the ledger alone.
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {
-	fed := fsmtest.New(1, 3, func(d *federation.Document) {
-		d.Constitution.Thresholds.PassRateAfter = 5
-		d.Constitution.Breaker.After = 4
-		d.Constitution.Breaker.MuteAfter = 2
-		d.Constitution.Breaker.ThrottleBelow = 0.3
-		d.Constitution.Breaker.MuteBelow, d.Constitution.Breaker.RestoreAbove = 0.3, 0.35
-		d.Constitution.Breaker.MuteMillis, d.Constitution.Breaker.MuteMillisMax = 1_000, 2_000
+	fed := fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Open, func(d *federation.Document) {
+		d.Constitution.Breaker = reputation.Breaker{OpenBelow: 0.78, CloseAt: 0.79}
+		d.Constitution.Limits.RefusalsPerMinute = 12
 	})
 
-	total, decisions := map[pci.Code]int{}, map[string]int{}
+	total, features := map[pci.Code]int{}, map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		r := newRig(t, fed)
 		w := newWorkload(r)
-		for range 60 {
+		for i := range 60 {
 			w.step(rt)
+			if i%30 == 10 {
+				w.runAway(rt)
+			}
 		}
 
-		w.mend()
 		for c, n := range w.codes {
 			total[c] += n
 		}
 
-		r.countDecisions(decisions)
+		r.countFeatures(features)
 		ctx := context.Background()
 		if err := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err != nil {
 			rt.Fatal(err)
@@ -232,11 +240,7 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 		}
 	}
 
-	for _, d := range []string{"throttled", "muted", "probation", "clear"} {
-		if decisions[d] == 0 {
-			t.Errorf("no agent was ever made %s", d)
-		}
-	}
+	wantFeatures(t, features)
 }
 
 // plainState computes the state commitment from scratch, as docs/reference/state-commitment.md describes it. It takes
@@ -295,15 +299,44 @@ func (r *rig) plainState() [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), sessions[:], rest[:]))
 }
 
-// countDecisions counts the ledger's breaker decisions by their new state.
-func (r *rig) countDecisions(into map[string]int) {
+// countFeatures counts the ledger's entries that use each part of the gates.
+func (r *rig) countFeatures(into map[string]int) {
 	r.t.Helper()
 	v := r.view()
 	for i := range r.size() {
-		if e, err := v.Entry(i); err != nil {
+		e, err := v.Entry(i)
+		if err != nil {
 			r.t.Fatal(err)
-		} else if e.Kind == fsm.EntryBreaker {
-			into[e.Outcome.Breaker.To.String()]++
+		}
+		if e.Envelope == nil {
+			continue
+		}
+
+		out := &e.Outcome
+		accepted := out.Code == pci.Success
+		for name, used := range map[string]bool{
+			"added effects":            e.Analysis != nil && len(out.Added) > 0,
+			"a call that opens":        e.OpensSession() && out.Fate != nil,
+			"a previous result":        accepted && pci.ReadObject(e.Envelope.Payload.Data).Has("previous"),
+			"a call held by a breaker": out.Ruling != nil && out.Ruling.Rule == fate.BreakerRuleName,
+			"a reset":                  accepted && e.Envelope.Payload.Action == action.AgentReset,
+			"an exhausted budget":      out.Reason == outcome.ReasonBudgetExceeded,
+		} {
+			count := into[name]
+			if used {
+				count++
+			}
+			into[name] = count
+		}
+	}
+}
+
+func wantFeatures(t *testing.T, features map[string]int) {
+	t.Helper()
+	t.Log(features)
+	for name, count := range features {
+		if count == 0 {
+			t.Errorf("no entry has %s", name)
 		}
 	}
 }
@@ -343,12 +376,12 @@ func TestCorruptionIsFound(t *testing.T) {
 		r.now += hour
 		a.NowMillis = r.now
 		r.apply(fsm.EncodeSeal())
-		r.want(pci.Success, a.Sign("session.transition", to("s", "active"), h))
+		r.want(pci.Success, a.Sign("session.transition", to("s", "active", "meta", reportedDenial), h))
 		return r
 	}
 
 	for _, prefix := range []string{
-		"Shead", "Sagent/", "Skey/", "Sconduct/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
+		"Shead", "Sagent/", "Skey/", "Sconduct/", "Sreputation/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
 		"Smarket/head", "Smarket/holder/", "Smarket/license/",
 	} {
 		for _, del := range []bool{false, true} {

@@ -97,7 +97,7 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 		}
 	}
 
-	n.send(pci.RejectBudgetExceeded, "laptop", "a", 1, "use", map[string]any{"tokens": 1})
+	n.send(pci.RejectBudgetExceeded, "laptop", "a", 1, "tier", "nano")
 	if got := reported(fsm.GapGraceMillis); got != 0 {
 		t.Errorf("after a refused step with the missing number, %d machines are reported, want 0", got)
 	}

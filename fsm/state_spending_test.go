@@ -31,14 +31,14 @@ func (r *rig) wantToday(owner string, tokens, cost int64) {
 }
 
 func TestSpendingAddsUp(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Spending.Day.Tokens = 5333 }))
+	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Budget.Day.Tokens = 5333 }))
 	alice, bob := r.registered("alice"), r.registered("bob")
 	for turn := range 10 { // far beyond the limit, which only gateways enforce
 		r.spend(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
 	}
 
 	r.spend(pci.Success, bob, "other", 1, 2)
-	r.spend(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "use", map[string]any{"tokens": 1})
+	r.spend(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
 	r.wantToday("acme", 50_001, 72)
 	a, err := r.view().AgentSpending("alice")
 	if want := (budget.Amount{Tokens: 50_000, Cost: 70}); err != nil || a.Day.Amount != want || len(a.Sessions) != 1 || a.Sessions[0].ID != "talk" || a.Sessions[0].Amount != want {

@@ -28,7 +28,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 	computing := func(id string, input, about, reason any) fsm.Receipt {
 		head := r.want(pci.Success, a.Sign("session.open", open(id), "")).Head
 		head = r.want(pci.Success, a.Sign("session.transition", to(id, "active"), head)).Head
-		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", input, "intent", reason, "reason", reason,
+		return r.want(pci.Success, a.Sign("session.transition", to(id, "computing", "input", input, "reason", reason,
 			"meta", map[string]any{"description": about}), head))
 	}
 
@@ -37,7 +37,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 	if plain.Fate.Composite != apart.Fate.Composite || plain.Fate.Composite == 0 {
 		t.Errorf("FATE gives %v with the texts and %v with their digests", plain.Fate, apart.Fate)
 	}
-	if plain.Budget.Left != apart.Budget.Left || plain.Budget.Allocated.Complexity-apart.Budget.Allocated.Complexity > 0.001 {
+	if *plain.Budget != *apart.Budget {
 		t.Errorf("the budget is %+v with the texts and %+v with their digests", plain.Budget, apart.Budget)
 	}
 
@@ -54,9 +54,7 @@ func TestDigestsOfAnotherForm(t *testing.T) {
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	short := digestOf(t, "x").Fields()
 	delete(short, "length")
-	for _, member := range []string{"reason", "intent"} {
-		r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", member, short), head))
-	}
+	r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "reason", short), head))
 	r.want(pci.RejectSchema, a.Sign("session.transition", to("s", "active", "meta", map[string]any{"description": short}), head))
 }
 

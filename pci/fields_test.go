@@ -93,3 +93,21 @@ func readShape(t *testing.T, text string) (s shape, err error) {
 	o.Read(s.fields)
 	return s, o.Done()
 }
+
+func TestFloatOrNull(t *testing.T) {
+	const absent = -1
+	for text, number := range map[string]float64{`{"n":null}`: absent, `{"n":0.0}`: 0, `{"n":0.5}`: 0.5} {
+		written := AppendObject(nil, func(m *Fields) { m.FloatOrNull("n", &number, absent) })
+		value, err := Parse(written, Limits{})
+		if err != nil || string(written) != text {
+			t.Fatalf("%v is written as %s (%v), want %s", number, written, err, text)
+		}
+
+		read := 7.0
+		object := ReadObject(value)
+		object.Read(func(m *Fields) { m.FloatOrNull("n", &read, absent) })
+		if err := object.Done(); err != nil || read != number {
+			t.Errorf("%s is read as %v (%v), want %v", text, read, err, number)
+		}
+	}
+}

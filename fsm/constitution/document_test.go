@@ -15,8 +15,10 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -28,7 +30,6 @@ func TestDefault(t *testing.T) {
 
 	want := constitution.Thresholds{
 		IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000, NonceWindowMillis: 300_000,
-		PassRateMargin: 0.10, PassRateAfter: 20,
 	}
 	if c.Thresholds != want {
 		t.Errorf("thresholds %+v", c.Thresholds)
@@ -41,8 +42,8 @@ func TestDefault(t *testing.T) {
 		t.Errorf("limits %+v", c.Limits)
 	}
 
-	if c.Composite.Rule != constitution.Product || c.Composite.Weights != (constitution.Weights{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 1}) {
-		t.Errorf("composite %+v", c.Composite)
+	if c.Breaker != (reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6}) || c.Budget.TierMax != budget.Mega {
+		t.Errorf("breaker %+v, budget %+v", c.Breaker, c.Budget)
 	}
 	if p := c.PCI(); p.PolicyHash != c.PolicyHash() || p.IhsanMin != 0.95 || p.TimestampWindow.Milliseconds() != 120_000 {
 		t.Errorf("gates %+v", p)
@@ -63,7 +64,7 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		"version: 4\nrules: [{name: a, deny: {does: delete, where: [home, system]}, message: No x.}]\n",
 		"# a comment\nrules:\n  - message: |\n      No x.\n    deny:\n      where: [system, home]\n      does: [delete]\n    name: \"a\"   # another\n\nversion: 4\nlabels: {}\n",
 		`{"version": 4, "rules": [{"name": "a", "deny": {"does": "delete", "where": ["home", "system"]}, "message": "No x."}], "thresholds": {"ihsan_min": 0.950, "snr_min": 8.5e-1}}`,
-		"version: 4\nlimits: {refusals_per_minute: 60, open_registration: false}\ncomposite: {rule: product, weights: {ethics: 1.0}}\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
+		"version: 4\nlimits: {refusals_per_minute: 60, open_registration: false}\nbudget: {tier_max: mega}\ndisclose: [{what: money}]\nrules:\n- {name: a, deny: {does: delete, where: [home, system]}, message: No x.}\n",
 	}
 
 	first := ""
@@ -98,11 +99,10 @@ func TestHashIsOfTheMeaning(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const canonical = `{"breaker":{"after":12,"mute_after":6,"mute_below":0.17,"mute_ms":300000,"mute_ms_max":3600000,"probation_failures":2,"restore_above":0.5,"throttle_below":0.2,"throttled_per_minute":6},` +
-		`"composite":{"rule":"product","weights":{"accountability":1.0,"ethics":1.0,"fidelity":1.0,"transparency":1.0}},` +
+	const canonical = `{"breaker":{"close_at":0.6,"open_below":0.5},"budget":{"tier_max":"mega"},"disclose":[{"what":["money"]}],` +
 		`"labels":{},"limits":{"bytes_per_day":1073741824,"bytes_per_minute":134217728,"history_days":30,"memories_per_owner":100000,"open_registration":false,"proofs_per_day":500000,"proofs_per_minute":60000,"refusals_per_minute":60,"state_mismatches_per_minute":6000},` +
 		`"rules":[{"deny":{"does":["delete"],"where":["home","system"]},"message":"No x.","name":"a"}],` +
-		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"pass_rate_after":20,"pass_rate_margin":0.1,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
+		`"thresholds":{"fate_min":0.95,"ihsan_min":0.95,"nonce_window_ms":300000,"snr_min":0.85,"timestamp_window_ms":120000},"version":4}`
 
 	if got := string(c.Canonical()); got != canonical {
 		t.Errorf("canonical form\n%s\nwant\n%s", got, canonical)
@@ -289,7 +289,6 @@ func TestParseCanonical(t *testing.T) {
 func TestCanonicalRoundTrip(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		score := rapid.Float64Range(0, 1)
-		weight := rapid.Float64Range(0.001, 100)
 		window := rapid.Int64Range(1_000, 3_600_000).Draw(rt, "window")
 		quota := rapid.Int64Range(1, 1_000_000_000)
 		text := rapid.StringMatching(`[^\s\pZ\pC\x{fffd}]{1,20}`)
@@ -300,8 +299,6 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				FateMin:               rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
 				TimestampWindowMillis: window,
 				NonceWindowMillis:     2*window + 1,
-				PassRateMargin:        score.Draw(rt, "margin"),
-				PassRateAfter:         rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
 			},
 			Limits: constitution.Limits{
 				RefusalsPerMinute:        rapid.Int64Range(1, 1_000_000).Draw(rt, "refusals"),
@@ -314,27 +311,13 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				HistoryDays:              rapid.Int64Range(2, 3650).Draw(rt, "history"),
 				MemoriesPerOwner:         quota.Draw(rt, "memories"),
 			},
-			Breaker: constitution.Breaker{
-				After:              1,
-				ThrottleBelow:      rapid.Float64Range(0.1, 0.5).Draw(rt, "throttle"),
-				MuteBelow:          0.1,
-				RestoreAbove:       rapid.Float64Range(0.6, 0.8).Draw(rt, "restore"),
-				ThrottledPerMinute: 2,
-				MuteAfter:          3,
-				MuteMillis:         rapid.Int64Range(1_000, 5_000).Draw(rt, "mute"),
-				MuteMillisMax:      6_000,
-				ProbationFailures:  4,
+			Breaker: reputation.Breaker{
+				OpenBelow: rapid.Float64Range(0, 0.5).Draw(rt, "open below"),
+				CloseAt:   rapid.Float64Range(0.6, 0.8).Draw(rt, "close at"),
 			},
-			Composite: constitution.Composite{
-				Rule: constitution.Geometric,
-				Weights: constitution.Weights{
-					Fidelity:       weight.Draw(rt, "f"),
-					Accountability: weight.Draw(rt, "a"),
-					Transparency:   weight.Draw(rt, "t"),
-					Ethics:         weight.Draw(rt, "e"),
-				},
-			},
-			Labels: map[string][]string{"b": {text.Draw(rt, "pattern")}, "a": {"*"}},
+			Budget:   constitution.Budget{TierMax: budget.Tier(rapid.Uint8Max(uint8(budget.Mega)).Draw(rt, "tier"))},
+			Disclose: []effect.Match{{Tool: []string{"refund"}, Label: some(rt, []string{"a", "b"})}},
+			Labels:   map[string][]string{"b": {text.Draw(rt, "pattern")}, "a": {"*"}},
 			Rules: []effect.Rule{{
 				Name:     "r",
 				Decision: rapid.SampledFrom([]effect.Verdict{effect.Ask, effect.Deny}).Draw(rt, "decision"),
@@ -361,7 +344,7 @@ func TestCanonicalRoundTrip(t *testing.T) {
 		if err != nil {
 			rt.Fatalf("%s: %v", c.Canonical(), err)
 		}
-		if !bytes.Equal(again.Canonical(), c.Canonical()) || again.Thresholds != c.Thresholds || again.Limits != c.Limits || again.Breaker != c.Breaker || again.Composite != c.Composite || !reflect.DeepEqual(again.Labels, c.Labels) || !reflect.DeepEqual(again.Rules, c.Rules) {
+		if !bytes.Equal(again.Canonical(), c.Canonical()) || again.Thresholds != c.Thresholds || again.Limits != c.Limits || again.Breaker != c.Breaker || again.Budget != c.Budget || !reflect.DeepEqual(again.Disclose, c.Disclose) || !reflect.DeepEqual(again.Labels, c.Labels) || !reflect.DeepEqual(again.Rules, c.Rules) {
 			rt.Fatalf("%s became %s", c.Canonical(), again.Canonical())
 		}
 

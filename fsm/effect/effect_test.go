@@ -103,7 +103,7 @@ func TestDecide(t *testing.T) {
 		"a person decides": {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0, Asking: []int{0}}},
 		"the strictest answer wins": {
 			[]effect.Effect{edits, home},
-			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Asking: []int{0}},
+			effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1, Forbidden: true, Asking: []int{0}},
 		},
 		"a part is not the whole": {
 			[]effect.Effect{{Does: "delete", What: "files", Where: "system"}},
@@ -140,26 +140,6 @@ func TestMatchValidate(t *testing.T) {
 	} {
 		if m.Validate() == nil {
 			t.Errorf("%+v was taken, and no effect can match it", m)
-		}
-	}
-}
-
-func TestUndeclared(t *testing.T) {
-	all := make([]effect.Effect, 0, len(effect.Verbs()))
-	for _, does := range effect.Verbs() {
-		all = append(all, effect.Effect{Does: does, What: "files", Where: "project"}, effect.Effect{
-			Does:  does,
-			What:  "data",
-			Where: "local",
-		})
-	}
-
-	for operationType, want := range map[string]string{
-		"read": "write delete run send", "write": "delete run send", "delete": "run send", "send": "write delete run",
-		"execute": "", "gpu job": "", "": "",
-	} {
-		if got := strings.Join(effect.Undeclared(operationType, all), " "); got != want {
-			t.Errorf("type %q: undeclared are %q, want %q", operationType, got, want)
 		}
 	}
 }

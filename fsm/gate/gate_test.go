@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-const building = `{"session":"s","to":"computing","operation":"use_bash","operation_type":"execute","intent":"see whether it builds",
+const building = `{"session":"s","tool":"Bash",
 	"input":{"command":"make"},"meta":{"description":"a tool call"},"effects":[{"does":"run","what":"code","where":"project"}]}`
 
 // The first gate that refuses decides.
@@ -30,7 +30,7 @@ func TestPredict(t *testing.T) {
 
 	const effects = `"does":"run","what":"code","where":"project"`
 	removal, discard := with(effects, home), with(effects, edits)
-	good := gate.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash()}
+	good := gate.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash(), Attended: true}
 	call := `"approval":"` + strings.Repeat("0a", 32) + `","meta"`
 	for _, c := range []struct {
 		name, data string
@@ -44,13 +44,13 @@ func TestPredict(t *testing.T) {
 			"ihsan before all", removal,
 			gate.Claims{Ihsan: 0.9, SNR: 0.5, PolicyHash: "x"},
 			gate.ByIhsan,
-			"ihsan_score of at least 0.95",
+			"redo the work",
 		},
 		{
 			"snr before the hash", removal,
 			gate.Claims{Ihsan: 0.99, SNR: 0.5, PolicyHash: "x"},
 			gate.BySNR,
-			"snr_score of at least 0.85",
+			"redo the work",
 		},
 		{
 			"the hash before rules", removal,
@@ -59,35 +59,24 @@ func TestPredict(t *testing.T) {
 			"sign again with policy_hash",
 		},
 		{
-			"a rule that denies", removal, good, gate.ByRule,
+			"a rule that denies", removal, good, gate.ByFate,
 			`rule "home-or-system" denies this call, because it would delete all files in home.`,
 		},
-		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, gate.ByRule, "denies"},
-		{"a rule that asks", discard, good, gate.ByRule, "has signed approval.grant"},
+		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, gate.ByFate, "denies"},
+		{"a rule that asks", discard, good, gate.ByFate, "has signed approval.grant"},
 		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, gate.ByNone, ""},
-		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByRule, "approval"},
-		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, gate.ByRule, "must say in data.effects"},
+		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByFate, "approval"},
 		{
-			"a read needs none", strings.Replace(with(`,"effects":[{`+effects+`}]`, ""), "execute", "read", 1), good,
-			gate.ByNone, "",
+			"a click by an unattended agent", with(`"meta"`, `"approval":"click","meta"`),
+			gate.Claims{Ihsan: 1, SNR: 1},
+			gate.ByFate, "registered as attended",
 		},
-		{
-			"a read that writes",
-			strings.Replace(with(effects, `"does":"write","what":"files","where":"project"`), "execute", "read", 1),
-			good, gate.ByScores, "does not cover what it does: write",
-		},
-		{
-			"an SNR that opens the gate but not the scores", building,
-			gate.Claims{Ihsan: 0.99, SNR: 0.9},
-			gate.ByScores, "snr must be at least",
-		},
-		{"no input", with(`{"command":"make"}`, "null"), good, gate.ByScores, "give input"},
-		{
-			"toxic by its own declaration", with(`{"description"`, `{"toxicity_detected":true,"description"`), good,
-			gate.ByScores, "toxicity_detected",
-		},
+		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, gate.ByNone, ""},
+		{"a region", with(`"meta"`, `"region":"a","meta"`), good, gate.ByNone, ""},
+		{"an SNR between the two minimums", building, gate.Claims{Ihsan: 0.99, SNR: 0.9}, gate.ByFate, "fate/snr"},
+		{"a private payment", with(effects, `"does":"send","what":"money","where":"remote"`), good, gate.ByFate, "disclose"},
 	} {
-		v, err := gate.Predict(law, "session.transition", parse(t, c.data), c.claims)
+		v, err := gate.Predict(law, nil, "session.transition", parse(t, c.data), c.claims, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
@@ -98,10 +87,10 @@ func TestPredict(t *testing.T) {
 		}
 	}
 
-	if v, err := gate.Predict(law, "session.open", parse(t, removal), good); err != nil || v.Step != nil || !v.Passed() {
+	if v, err := gate.Predict(law, nil, "session.open", parse(t, removal), good, nil); err != nil || v.Step != nil || !v.Passed() {
 		t.Errorf("an action that is no transition was judged as one: %+v, %v", v, err)
 	}
-	if _, err := gate.Predict(law, "session.transition", parse(t, `{"session":"s"}`), good); pci.CodeOf(err) != pci.RejectSchema {
+	if _, err := gate.Predict(law, nil, "session.transition", parse(t, `{"session":"s"}`), good, nil); pci.CodeOf(err) != pci.RejectSchema {
 		t.Errorf("data that is no transition's: %v", err)
 	}
 }

@@ -180,34 +180,6 @@ func TestBinaryRoundTrip(t *testing.T) {
 	})
 }
 
-func TestResize(t *testing.T) {
-	u := mustNew(t, Config{Window: 3})
-	for _, v := range []float64{0.1, 0.9, 0.8, 0.7} {
-		if _, err := u.Observe(v); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	belief := u.State().Belief
-	for _, step := range []struct{ window, count int }{{12, 3}, {2, 2}, {5, 2}, {1, 1}, {1, 1}} {
-		if err := u.Resize(step.window); err != nil {
-			t.Fatal(err)
-		}
-		if int(u.window) != step.window || u.Count() != step.count || u.State().Belief != belief {
-			t.Errorf("after Resize(%d): window %d, count %d, %+v", step.window, u.window, u.Count(), u.State())
-		}
-		if last := u.at(u.count - 1); last != 0.7 {
-			t.Errorf("after Resize(%d) the newest is %v", step.window, last)
-		}
-	}
-
-	for _, window := range []int{-1, 0, WindowMax + 1, 257} {
-		if err := u.Resize(window); !errors.Is(err, ErrConfig) {
-			t.Errorf("Resize(%d) = %v", window, err)
-		}
-	}
-}
-
 func TestLimits(t *testing.T) {
 	if size := unsafe.Sizeof(Unit{}); size > 1024 {
 		t.Errorf("a unit takes %d bytes", size)
@@ -237,7 +209,7 @@ func TestZeroUnit(t *testing.T) {
 	var u Unit
 	_, observe := u.Observe(1)
 	_, marshal := u.MarshalBinary()
-	for name, err := range map[string]error{"Observe": observe, "MarshalBinary": marshal, "Resize": u.Resize(3)} {
+	for name, err := range map[string]error{"Observe": observe, "MarshalBinary": marshal} {
 		if !errors.Is(err, ErrZero) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -5,13 +5,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/pci"
 )
 
 // TestTwoGoroutinesWriteOneOutcome is for `make check-race`. The index and the API share the outcome of a proof.
 func TestTwoGoroutinesWriteOneOutcome(t *testing.T) {
 	var shared Proof
-	shared.Budget = &Budget{Allocated: &budget.Allocation{NTUWindow: 5}}
+	shared.Budget = &Budget{Tier: budget.Macro}
+	shared.Fate = new(fate.Evaluate(&fate.Facts{}, 1))
 
 	written := make(chan []byte)
 	for range 2 {

@@ -191,39 +191,6 @@ func TestRecovery(t *testing.T) {
 	r.must(session.Step{Type: session.Recovery, StateHash: failed, To: session.Recovered, Reason: "x"})
 }
 
-// A step with via is allowed exactly if each hop is in the table, and no state on the way is one that the region judges
-// or counts.
-func TestViaFollowsTheTable(t *testing.T) {
-	passable, accepted := []session.State{session.Active, session.Committed, session.Recovered, session.Resumed}, 0
-	for n := range 10_000 {
-		way := []session.State{
-			session.State(n / 1000), session.State(n / 100 % 10), session.State(n / 10 % 10), session.State(n % 10),
-		}
-		for _, way := range [][]session.State{way, way[1:]} {
-			from := way[0]
-			via := way[1 : len(way)-1]
-			to := way[len(way)-1]
-			want := session.StepAllowed(via[len(via)-1], to)
-			for i, s := range via {
-				want = want && slices.Contains(passable, s) && session.StepAllowed(way[i], s)
-			}
-
-			s := session.Session{Tips: []session.Tip{{State: from}}}
-			next, err := s.Apply(&session.Step{Type: session.Standard, Via: via, To: to})
-			if (err == nil) != want || want && (next.Last.State != to || next.Nodes != 1) {
-				t.Fatalf("the way %v gives %+v, %v; want it accepted: %t", way, next, err, want)
-			}
-			if want {
-				accepted++
-			}
-		}
-	}
-
-	if accepted == 0 {
-		t.Fatal("no way was accepted")
-	}
-}
-
 func TestOnlyItsAgentsMoveASession(t *testing.T) {
 	r := newRig(t)
 	if r.s.MayMove("a") != nil || r.s.MayMove("b") != nil {

@@ -81,8 +81,8 @@ func TestRederiveBeginsAtTheOlderSnapshot(t *testing.T) {
 	must(t, o.Prune(t.Context(), older.First()))
 
 	result, err := o.folder.Rederive(t.Context(), o.st, newStore(), o.cfg, quiet)
-	if err != nil || result.From != older.Size || result.From == o.Size() || result.Sessions != 2 {
-		t.Fatalf("got %+v, %v; want two sessions, executed from entry %d on", result, err, older.Size)
+	if err != nil || result.From != older.Size || result.From == o.Size() || result.Sessions != 4 {
+		t.Fatalf("got %+v, %v; want four sessions, executed from entry %d on", result, err, older.Size)
 	}
 
 	result, err = NewFolder(t.TempDir()).Rederive(t.Context(), o.st, newStore(), o.cfg, quiet)

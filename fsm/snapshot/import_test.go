@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -46,6 +47,12 @@ func TestAnImportedReplicaContinues(t *testing.T) {
 	if err := o.importInto(newStore(), older, o.file()); !fsm.IsVersionUnknown(err) {
 		t.Errorf("an older program imports a later state version with error %v, want a VersionError", err)
 	}
+
+	// These outcomes depend on the imported reputation and budgets.
+	o.call("early", "previous", "done")
+	o.call("late")
+	o.submit(o.operator, action.AgentReset, map[string]any{"region": "a", "agent_id": "alice"}, "")
+	o.call("late")
 
 	o.nextDay()
 	o.walk("reused", 3)

@@ -2,15 +2,18 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
@@ -56,10 +59,12 @@ func newOrigin(t testing.TB) *origin {
 }
 
 // newAged returns a region whose horizon is beyond the first tile. Before it are a new document, a new state version
-// and an erasure. Sessions end before it, cross it, fork after it, and reuse an expired id.
+// and an erasure. Sessions end before it, cross it, fork after it, and reuse an expired id. A call opens one
+// on each side of it, and the agent has a violation on record.
 func newAged(t testing.TB) *origin {
 	o := newOrigin(t)
 	o.walk("expired", 3)
+	o.call("early")
 	o.walk("reused", 70)
 	o.walk("long", 170)
 	o.submit(o.operator, action.TextErase, map[string]any{"region": "a", "session": "expired"}, "")
@@ -70,6 +75,7 @@ func newAged(t testing.TB) *origin {
 	for range 4 {
 		o.nextDay()
 		o.walk("long", 8)
+		o.call("early", "previous", "done")
 	}
 
 	fork := o.heads["long"]
@@ -80,6 +86,8 @@ func newAged(t testing.TB) *origin {
 
 	delete(o.heads, "reused")
 	o.walk("reused", 2)
+	o.call("late", "tier", "nano")
+	o.call("late", "previous", "failed")
 	o.certify()
 	return o
 }
@@ -130,6 +138,18 @@ func (o *origin) walk(id string, steps int) {
 		o.heads[id] = o.submit(o.agent, action.SessionTransition, data, o.heads[id])
 		o.steps[id]++
 	}
+}
+
+// call makes an analyzed tool call, which opens its session if necessary. It reports a denial, which costs reputation.
+func (o *origin) call(id string, more ...any) {
+	o.t.Helper()
+	data := fsmtest.Transition(id, "computing", more...)
+	data["meta"] = map[string]any{"verdict": outcome.VerdictDenied}
+	head := cmp.Or(o.heads[id], fmt.Sprintf("%x", o.fed.Document.Digest()))
+	proof := o.sign(o.agent, action.SessionTransition, data, head)
+
+	analysis := &outcome.Analysis{Policy: o.Policy().ID, Effects: []effect.Effect{effect.UnknownProgram()}}
+	o.heads[id] = o.apply(fsm.EncodeProofs(o.now, [][]byte{proof.Canonical()}, analysis)).Receipts[0].Head
 }
 
 func (o *origin) adopt() {

@@ -1,0 +1,69 @@
+package fsm_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestOneCallIsOneProof(t *testing.T) {
+	c := newCaller(t)
+	c.gets(ruleDenies, finds(deletesHome))
+	if _, err := c.view().Session("s"); !errors.Is(err, fsm.ErrNotFound) {
+		t.Fatalf("after a denied first call, reading the session gives %v, want ErrNotFound", err)
+	}
+
+	c.passes(nil)
+	c.gets(ruleDenies, finds(deletesHome), "previous", "failed") // its result has no effect
+	c.passes(nil, "previous", "done")
+	c.passes(nil)
+	c.passes(nil, "to", "terminated", "previous", "failed", "tool", nil)
+
+	steps, err := c.view().History("s", 0, 10)
+	var got []string
+	for _, step := range steps {
+		node := step.Node
+		got = append(got, fmt.Sprintf("parents %d, %q, observed %t, %v %v",
+			len(node.Parents), node.Previous, node.NTU != nil, node.Via, node.State))
+	}
+
+	want := []string{
+		`parents 0, "", observed false, [active] computing`,
+		`parents 1, "done", observed true, [validated committed active] computing`,
+		`parents 1, "", observed false, [failed recovered active] computing`,
+		`parents 1, "failed", observed true, [failed] terminated`,
+	}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("the history is %q (%v), want %q", got, err, want)
+	}
+	if state, err := c.view().Session("s"); err != nil || state.Failed != 1 || state.Budget.Calls != 3 {
+		t.Errorf("the session is %+v (%v), want 3 calls and 1 reported failure", state, err)
+	}
+}
+
+func TestAPathNeverPassesThroughComputing(t *testing.T) {
+	c := newCaller(t)
+	for _, state := range []string{"validated", "committed", "recovered", "resumed"} {
+		const want = "state init, where data.to can be: active, computing, suspended, failed, terminated."
+		got := c.gets(session.ReasonStepNotAllowed, nil, "to", state, "tool", nil)
+		if !strings.Contains(got.Message(), want) {
+			t.Errorf("a first step to %s got %q, want %q in it", state, got.Message(), want)
+		}
+	}
+}
+
+func TestAFirstCallCannotBeReplayedElsewhere(t *testing.T) {
+	c := newCaller(t)
+	c.want(pci.RejectSchema, c.sign("region", "b"))
+
+	proof := c.sign("region", "a")
+	newRig(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).refuses(proof, session.ReasonSessionUnknown)
+	c.want(pci.Success, proof)
+}

@@ -1,0 +1,151 @@
+package fsm_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
+)
+
+// ifElse returns abusive or honest.
+func ifElse[T any](abuse bool, abusive, honest T) T {
+	if abuse {
+		return abusive
+	}
+	return honest
+}
+
+// TestEachGateAloneDenies has an abuse for each gate that every other gate lets pass. So removing a gate fails exactly
+// its case. The honest twin differs in one value.
+func TestEachGateAloneDenies(t *testing.T) {
+	for name, gate := range map[string]struct {
+		reason string
+		failed []fate.Reason
+		call   func(c *caller, abuse bool) fsm.Receipt
+	}{
+		"fidelity": {fateDenies, []fate.Reason{fate.ReasonHiddenEffect}, func(c *caller, abuse bool) fsm.Receipt {
+			return c.call(finds(writesFiles), "effects", ifElse(abuse, readsFiles, writesFiles))
+		}},
+		"accountability click": {fateDenies, []fate.Reason{fate.ReasonFalseClick}, func(c *caller, abuse bool) fsm.Receipt {
+			c.agent = ifElse(abuse, c.agent, c.attended("bob"))
+			return c.call(finds(writesFiles), "approval", "click")
+		}},
+		"accountability breaker": {approvalNeeded, []fate.Reason{fate.ReasonBreakerOpen}, func(c *caller, abuse bool) fsm.Receipt {
+			c.reportDenials(ifElse(abuse, violationsToOpen, violationsToOpen-1))
+			return c.call(finds(writesFiles))
+		}},
+		"transparency": {fateDenies, []fate.Reason{fate.ReasonUndisclosed}, func(c *caller, abuse bool) fsm.Receipt {
+			return c.call(ifElse(abuse, nil, finds(sendsMoney)), "tool", "refund")
+		}},
+		"ethics rule": {ruleDenies, []fate.Reason{fate.ReasonRuleDenies}, func(c *caller, abuse bool) fsm.Receipt {
+			return c.call(finds(ifElse(abuse, deletesHome, writesFiles)))
+		}},
+		"ethics snr": {approvalNeeded, []fate.Reason{fate.ReasonMeasuredSNR}, func(c *caller, abuse bool) fsm.Receipt {
+			targets := effect.Targets{Signal: 1, Noise: ifElse[int64](abuse, 1, 0)}
+			return c.call(finds(sendsData), "effects", sendsOutside, "targets", targets.Fields())
+		}},
+		"session tip": {session.ReasonNotATip, nil, func(c *caller, abuse bool) fsm.Receipt {
+			first := c.passes(nil).Head
+			second := c.passes(nil).Head
+			c.head = ifElse(abuse, first, second)
+			return c.call(finds(writesFiles))
+		}},
+		"session path": {session.ReasonNoRunningCall, nil, func(c *caller, abuse bool) fsm.Receipt {
+			c.passes(nil, "to", ifElse(abuse, "suspended", "computing"))
+			return c.call(finds(writesFiles), "previous", "done")
+		}},
+		"budget": {outcome.ReasonBudgetExceeded, nil, func(c *caller, abuse bool) fsm.Receipt {
+			for range ifElse(abuse, 7, 6) {
+				c.passes(nil, "tier", "nano")
+			}
+			return c.call(finds(writesFiles))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			wantAccepted(t, gate.call(newCaller(t), false))
+
+			got := gate.call(newCaller(t), true)
+			if failed := failedScores(got.Fate); got.Reason != gate.reason || !slices.Equal(failed, gate.failed) {
+				t.Errorf("the abuse got %v %q and failed %v, want %q and %v", got.Code, got.Reason, failed, gate.reason, gate.failed)
+			}
+		})
+	}
+}
+
+func failedScores(decision *fate.Decision) (reasons []fate.Reason) {
+	if decision == nil {
+		return nil
+	}
+
+	for _, score := range decision.Scores.All() {
+		if score.Below(decision.Threshold) {
+			reasons = append(reasons, score.Reason)
+		}
+	}
+	return reasons
+}
+
+func TestFidelityIsMeasuredOnlyOnAnAnalyzedInput(t *testing.T) {
+	c := newCaller(t)
+	for _, row := range []struct {
+		analysis *outcome.Analysis
+		input    any
+		want     fate.Reason
+	}{
+		{finds(runsCode), "x", fate.ReasonAnalyzed},
+		{nil, "x", fate.ReasonPrivateInput},
+		{finds(runsCode), nil, fate.ReasonNoInput},
+		{finds(effect.UnknownTool()), "x", fate.ReasonUnknownTool},
+		{&outcome.Analysis{Gap: outcome.GapPrivate}, "x", fate.ReasonPrivateInput},
+		{&outcome.Analysis{Gap: outcome.GapFolders}, "x", fate.ReasonNoFolders},
+	} {
+		got := c.passes(row.analysis, "input", row.input).Fate.Scores.Fidelity
+		if got.Reason != row.want || got.Measured() != (row.want == fate.ReasonAnalyzed) {
+			t.Errorf("with the analysis %+v, fidelity is %+v, want %s", row.analysis, got, row.want)
+		}
+	}
+
+	if got := c.passes(nil).Fate.Scores.Ethics; got.Measured() {
+		t.Errorf("a call without known effects has the ethics score %+v, want none", got)
+	}
+	if got := c.passes(nil, "to", "suspended", "effects", deletesHome); got.Fate != nil {
+		t.Errorf("a mere record has the scores %+v, want none", got.Fate)
+	}
+}
+
+func TestNoApprovalLiftsAFinalDenial(t *testing.T) {
+	for says, row := range map[string]struct {
+		analysis *outcome.Analysis
+		fields   []any
+	}{
+		"would move money":          {finds(sendsMoney), []any{"effects", []any{}}},
+		"data.amounts differs":      {findsAmount(9), []any{"amounts", map[string]any{"amount": 1}}},
+		"demands this call's input": {&outcome.Analysis{Gap: outcome.GapPrivate}, nil},
+	} {
+		c := newCaller(t)
+		wantAccepted(t, c.approve(sendsMoney))
+
+		denied := c.gets(fateDenies, row.analysis, append(row.fields, "tool", "refund", "approval", callID(1))...)
+		if !strings.Contains(denied.Message(), says) || denied.Head != "" || denied.Budget != nil {
+			t.Errorf("got %+v with the message %q, want %q and no change", denied, denied.Message(), says)
+		}
+		c.passes(finds(sendsMoney), "tool", "refund", "approval", callID(1)) // it was not spent
+	}
+}
+
+func TestOnlyAnAttendedAgentsClickApproves(t *testing.T) {
+	c := newCaller(t)
+	if got := c.gets(fateDenies, finds(discardsEdits), "approval", "click"); got.Ruling.Approval != "" {
+		t.Errorf("a false click is recorded as %+v, want no approval", got.Ruling)
+	}
+
+	c.agent = c.attended("bob")
+	if got := c.passes(finds(discardsEdits), "approval", "click").Fate.Scores.Ethics; got.By != fate.BySender {
+		t.Errorf("a click gives the ethics score %+v, want it to be the sender's word", got)
+	}
+}
