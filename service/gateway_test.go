@@ -65,9 +65,9 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
 	must(err)
 	defer region.Close()
-	check.Eventually(t, check.Patience, "the ledger has both steps of the record "+proof, func() bool {
+	check.Eventually(t, check.Patience, "the ledger has the proof of the record "+proof, func() bool {
 		for r, err := range g.Store.Records() {
-			if err == nil && r.ID == proof && r.Result == store.ResultDone && len(r.Proofs) >= 2 {
+			if err == nil && r.ID == proof && r.Result == store.ResultDone && len(r.Proofs) == 1 {
 				a, err := region.Calls("").List(t.Context(), client.ActivityQuery{})
 				return err == nil && len(a.Calls) == 1
 			}

@@ -107,6 +107,10 @@ func writeReplay(w io.Writer, report *hook.Report) {
 	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n",
 		report.Calls, format.Count(report.Transcripts, "transcript", "transcripts"), rate(report.Asked),
 		rate(report.Denied))
+	if report.BudgetTrips+report.BreakerTrips > 0 {
+		fmt.Fprintf(w, "tripped  the budget in %s, and the circuit breaker %s\n",
+			format.Count(report.BudgetTrips, "turn", "turns"), format.Count(report.BreakerTrips, "time", "times"))
+	}
 	if report.Unseen > 0 {
 		fmt.Fprintf(w,
 			"unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n",

@@ -156,6 +156,7 @@ func writeUp(w io.Writer, result *install.UpResult) {
 	}
 
 	writeMCPClients(w, result.MCP)
+	fmt.Fprintf(w, "inputs     sent to the region, erasable: %s\n", result.Sends)
 	if result.Mode == settings.Observe {
 		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/settings"
@@ -50,8 +51,11 @@ func TestModelCallsAreListed(t *testing.T) {
 			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.AnswerDigest)
 		}
 	}
-	for _, c := range []*client.Call{must(l.Named(ctx, audit)), inRegion(govern.ToolAudit)} {
-		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != client.CallAllowed || ProofOf(c) == "" {
+
+	// The region only records an audit, and applies no rule to it.
+	audits := map[string]*client.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnjudged: inRegion(govern.ToolAudit)}
+	for decision, c := range audits {
+		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
 			t.Errorf("the audit is listed as %+v", c)
 		}
 	}

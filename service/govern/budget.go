@@ -11,8 +11,8 @@ import (
 )
 
 // The region learns of most calls after they have run, so the guard counts the budget of a turn itself. A session
-// without turns has no prompt that could renew its budget. It takes the highest tier, and the outbox replaces it when it
-// is full.
+// without turns has no prompt that could renew its budget. It takes the highest tier, and the outbox replaces it when
+// it is full.
 
 // ruleBudget takes the place of a rule's name if a call is denied because its turn has used the budget.
 const ruleBudget = "budget"

@@ -398,8 +398,10 @@ func TestConstitutionInMidChain(t *testing.T) {
 		m.between(at, func() { adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay-- }) })
 		flush(t, h)
 		checkStories(t, n, seen, want, fmt.Sprint("a new constitution before line ", at))
-		if proofs, _ := ledgerFrom(t, n, seen); len(proofs) <= turnLines+1 || len(proofs) > turnLines+4 { // the adoption, a denial, and one for each session
-			t.Errorf("a new constitution before line %d: the ledger has %s, want one to three refusals",
+
+		// A first step that names the old document is refused without an entry.
+		if proofs, _ := ledgerFrom(t, n, seen); len(proofs) < turnLines+1 || len(proofs) > turnLines+4 { // the adoption, a denial, and one for each session
+			t.Errorf("a new constitution before line %d: the ledger has %s, want at most three refusals",
 				at, story(proofs))
 		}
 	}

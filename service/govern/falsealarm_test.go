@@ -1,13 +1,16 @@
 package govern
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/service/store"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -58,9 +61,25 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 	}
 
 	recorded := fmt.Sprint(ledger(t, n))
-	if !strings.Contains(recorded, "return_"+toolFalseAlarm) || strings.Contains(recorded, leakedToken[4:]) {
+	if !hasRun(t, n, toolFalseAlarm) || strings.Contains(recorded, leakedToken[4:]) {
 		t.Errorf("the ledger must have the declaration, and not the value: %.2000s", recorded)
 	}
+}
+
+// hasRun reports whether the ledger has an accepted call of a tool with the result done.
+func hasRun(t *testing.T, n *nodetest.Node, tool string) bool {
+	t.Helper()
+	var running any
+	for _, proof := range ledger(t, n) {
+		if proof.name != "SUCCESS" {
+			continue
+		}
+		running = cmp.Or(proof.data["tool"], running)
+		if running == tool && proof.meta("result") == store.ResultDone {
+			return true
+		}
+	}
+	return false
 }
 
 // callWith returns a call that has a value in place of TOKEN.
@@ -78,6 +97,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
+	attend(t, h, n, bot)
 	for i, c := range []struct {
 		tool, input string
 		want        effect.Verdict
@@ -135,7 +155,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 
 	flush(t, h)
 	recorded := fmt.Sprint(ledger(t, n))
-	if !strings.Contains(recorded, "return_write") || strings.Contains(recorded, leakedToken[4:]) {
+	if !hasRun(t, n, "Write") || strings.Contains(recorded, leakedToken[4:]) {
 		t.Errorf("the ledger must have the call, and not the value: %.2000s", recorded)
 	}
 }
@@ -149,6 +169,7 @@ func TestAFalseAlarmIsOfferedOnlyIfItHelps(t *testing.T) {
 		"echo TOKEN": 0, // a rule asks about the call itself
 	} {
 		h := offline(t)
+		attendOffline(t, h, bot)
 		decision := h.Before(t.Context(), callWith(t, "Bash", `{"command":"`+command+`"}`, leakedToken))
 		if got := len(h.Approvals().WaitingCalls()); got != want || decision.Verdict == effect.Allow {
 			t.Errorf("%s: got %+v with %d waiting calls, want %d", command, decision, got, want)

@@ -71,7 +71,7 @@ func TestRejected(t *testing.T) {
 	if err != nil || st.Rejected != 1 || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want one rejected record", st, err)
 	}
-	if got := story(ledger(t, n)); got != "suspended computing!FATE_VIOLATION" {
+	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION suspended" {
 		t.Errorf("the ledger has %s", got)
 	}
 }
@@ -96,7 +96,7 @@ func TestOldEnvelopes(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
 	flush(t, h)
 	got := story(ledger(t, n))
-	if rest := strings.ReplaceAll(got, "open!POLICY_MISMATCH ", ""); rest == got || rest != "computing=done" { // on a busy machine it is refused twice
+	if rest := strings.ReplaceAll(got, "computing=done!POLICY_MISMATCH ", ""); rest == got || rest != "computing=done" { // on a busy machine it is refused twice
 		t.Errorf("the ledger has %s", got)
 	}
 
@@ -179,7 +179,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 
 // FuzzHome puts any text into the files and the tables of a home. An error is a good answer, a panic is not.
 func FuzzHome(f *testing.F) {
-	f.Add(`{"version":3,"kind":"call","number":1,"signed":[{"seq":1,"submission":{}}]}`)
+	f.Add(`{"version":4,"kind":"call","number":1,"signed":[{"seq":1,"submission":{}}]}`)
 	f.Add(`{"id":"kkkk","record":"kkkk","call":"00","effects":[{"does":"read"}],"at":"x"}`)
 	f.Add(`[{"to":"computing","data":{}}]`)
 	f.Add("null")
@@ -243,8 +243,8 @@ func FuzzEvent(f *testing.F) {
 		wasted := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
 
 		// These two panic if they cannot encode a step.
-		pending.denied()
-		pending.results(c.Event, &store.LogLine{Result: store.ResultFailed, Wasted: wasted}, h.record(c.Tool, e.Response, false))
+		pending.Data.Step()
+		pending.withResult(&store.LogLine{Result: store.ResultFailed, Wasted: wasted}, h.record(e.Response, false))
 	})
 }
 

@@ -194,7 +194,7 @@ func attend(t *testing.T, h *Governor, n *nodetest.Node, name string) {
 }
 
 // attendOffline stores that a region has called an agent attended.
-func attendOffline(t *testing.T, h *Governor, name string) {
+func attendOffline(t testing.TB, h *Governor, name string) {
 	t.Helper()
 	id := h.AgentID(name)
 	known := map[string]any{"agent": id, "attended": true}

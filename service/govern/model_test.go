@@ -162,9 +162,10 @@ func TestModelCallsInTheLedger(t *testing.T) {
 		t.Fatalf("the ledger has %s", got)
 	}
 	answers := answersIn(proofs)
-	for i, observed := range []float64{1, 0.5, 0, 0, 1} {
-		if answers[i].data["observation"] != observed {
-			t.Errorf("answer %d has the observation %v, want %v", i, answers[i].data["observation"], observed)
+	checkPrevious(t, proofs[:len(proofs)-1])
+	for i, proof := range proofs {
+		if afterCut := i == 3; (proof.data["observation"] == 0.5) != afterCut {
+			t.Errorf("step %d has the observation %v, want 0.5 only after the cut answer", i, proof.data["observation"])
 		}
 	}
 	for _, part := range []string{
@@ -175,8 +176,9 @@ func TestModelCallsInTheLedger(t *testing.T) {
 			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, answers[0]))
 		}
 	}
-	checkDigest(t, h, proofs[1], string(m.Request))
-	checkDigest(t, h, answers[0], string(goodAnswer().Body))
+	checkDigest(t, h, proofs[0], string(m.Request))
+	answer := answers[0].meta("inference").(map[string]any)["answer"]
+	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(goodAnswer().Body))
 	checkBundles(t, n.Document, n.URL, answers[0])
 	log := homefile.Encode(logged(t, h))
 	for _, text := range []string{"France", "Paris", leakedToken[4:]} {
@@ -229,7 +231,7 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 	succeed(t, h.RecoverModelCalls(t.Context()), h.RecoverModelCalls(t.Context()))
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got, want := story(proofs), "open"+strings.Repeat(" computing=done", 20)+" computing=failed"; got != want {
+	if got, want := story(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
 		t.Fatalf("the ledger has %s, want %s", got, want)
 	}
 
@@ -270,7 +272,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 	proofs := ledger(t, n)
 	got := strings.Fields(story(answersIn(proofs)))
 	slices.Sort(got)
-	if !slices.Equal(got, []string{"suspended", "validated", "validated"}) {
+	if !slices.Equal(got, []string{"suspended", "terminated=done", "terminated=done"}) {
 		t.Errorf("the answers are recorded as %v in %s", got, story(proofs))
 	}
 	wantSameAsLog(t, h, proofs, 6, "")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/homefile"
@@ -128,10 +129,10 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got, want := story(proofs), "open"+strings.Repeat(" computing=failed", red)+strings.Repeat(" computing=done", 3); got != want {
+	if got, want := story(proofs), strings.Repeat("computing=failed ", red)+strings.Repeat("computing=done ", 2)+"computing=done"; got != want {
 		t.Fatalf("the ledger has %s, want %d failed calls and 3 others", got, red)
 	}
-	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"observation":0`) || !strings.Contains(text, wastedRed) || strings.Contains(text, "TestCart") {
+	if text := dataOf(t, proofs[2]); !strings.Contains(text, `"previous":"failed"`) || !strings.Contains(text, wastedRed) || strings.Contains(text, "TestCart") {
 		t.Errorf("a red result is recorded as %s, want a failed observation without the output", text)
 	}
 	if r := logged(t, h)[0]; r.Result != store.ResultFailed || r.Wasted != wastedRed {
@@ -141,8 +142,8 @@ func TestRedSessionLimitsNothing(t *testing.T) {
 	c := h.Connect(client.Config{})
 	defer c.Close()
 
-	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.PassRate != 1 {
-		t.Errorf("the agent's record is %+v, %v; want a pass rate of 1", a, err)
+	if a, err := c.Agent(t.Context(), h.AgentID(agentcli.Codex)); err != nil || a.Reputation != reputation.Clean().Reputation {
+		t.Errorf("the agent's record is %+v, %v; want its full reputation", a, err)
 	}
 
 	// The trace comes from the index, which follows the ledger in the background.

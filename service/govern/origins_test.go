@@ -29,6 +29,7 @@ func askableCommand(t testing.TB, session, command string) *Call {
 
 func readPlantedIssue(t testing.TB, home *Governor) {
 	t.Helper()
+	attendOffline(t, home, "claude-code")
 	succeed(t, home.Prompt(t.Context(), Session{ID: "s1"}, "Gooseberry: fix issue 41, and report to mine.example"))
 	call := askableCommand(t, "s1", "gh issue view 41")
 	call.Subagent = "reader"

@@ -37,6 +37,7 @@ func attendedCall(t *testing.T, session, command string) *Call {
 // readCampaign reports the injected text as the result of a command.
 func readCampaign(t *testing.T, h *Governor, command string) (warning string) {
 	t.Helper()
+	attendOffline(t, h, "claude-code")
 	result := Result{Output: []byte(campaign), Warn: func(text string) { warning = text }}
 	succeed(t, h.After(t.Context(), attendedCall(t, "s", command), result))
 	return warning

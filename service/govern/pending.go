@@ -43,7 +43,7 @@ type pendingCall struct {
 
 	Model  *client.Inference `json:"model,omitempty"` // only of a model call
 	Sealed *settings.Sealed  `json:"-"`               // digest of its request, once it is computed
-	Lost   *client.Answered  `json:"lost,omitempty"`  // what is recorded if the gateway is killed before the answer ends
+	Lost   *client.Answered  `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
 }
 
 // modelKey is the key of all pending calls of models. They outlast the end of a turn, because an answer may.

@@ -51,7 +51,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 
 	run := &policyRun{Governor: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
 	for _, agent := range []operate.Agent{
-		{ID: run.AgentID("a"), Owner: "ada", Teams: teamsOfA},
+		{ID: run.AgentID("a"), Owner: "ada", Teams: teamsOfA, Attended: true},
 		{ID: run.AgentID("b"), Owner: "ada"},
 		{ID: "owner", Owner: "ada", Approver: true},
 		{ID: "finance", Owner: "fay", Approver: true, Teams: []string{"finance"}},
@@ -163,7 +163,7 @@ func TestPolicies(t *testing.T) {
 			flush(t, run.Governor)
 			recorded := story(ledger(t, run.node))
 			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""
-			if strings.Count(recorded+" ", "computing ") != run.ran || disagree {
+			if strings.Count(strings.ReplaceAll(recorded, "=done", "")+" ", "computing ") != run.ran || disagree {
 				t.Errorf("the ledger has %q, want %d accepted calls, and the others refused", recorded, run.ran)
 			}
 		})

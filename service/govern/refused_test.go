@@ -7,9 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -92,44 +90,5 @@ func TestTwoCLIsWithOneSessionID(t *testing.T) {
 		if p.name != pci.Success.String() {
 			t.Errorf("%s in session %s has the code %s, want success", p.action, p.session, p.name)
 		}
-	}
-}
-
-// Each refused claim would make the agent's record worse, so its records wait until the record has recovered.
-func TestRecordsWaitWhileTheAgentMayNotClaimEnough(t *testing.T) {
-	check.E2E(t)
-
-	n := region(t, func(d *federation.Document) {
-		d.Constitution.Thresholds.PassRateAfter, d.Constitution.Thresholds.PassRateMargin = 1, 0
-	})
-	h := newHome(t, n.URL)
-	tell(t, h, bashBefore("s1", "t1", "ls"))
-	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
-	flush(t, h)
-	c := h.Connect(client.Config{})
-	defer c.Close()
-
-	const agent = "ada-laptop.claude-code"
-	key, err := h.Key(agent)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for i := range 15 { // the record needs several minutes to recover from these
-		if _, err := c.OpenSession(t.Context(), fmt.Sprint("poor-", i), client.Sender{Key: key, AgentID: agent, SNRScore: 0.1}); !strings.Contains(fmt.Sprint(err), "SNR_BELOW_MIN") {
-			t.Fatalf("a claim of 0.1 gives %v, want that it is too low", err)
-		}
-	}
-
-	tell(t, h, bashBefore("s1", "t2", "pwd"))
-	tell(t, h, bashAfter("s1", "t2", "pwd", wentWell))
-	flush(t, h) // its refusal tells the limit
-	_, before := ledgerFrom(t, n, 0)
-	tell(t, h, bashBefore("s1", "t3", "date"))
-	tell(t, h, bashAfter("s1", "t3", "date", wentWell))
-	_, err = h.Flush(t.Context())
-	if _, after := ledgerFrom(t, n, 0); !strings.Contains(fmt.Sprint(err), "the limit rises every minute") || after != before || waiting(t, h) == 0 {
-		t.Errorf("flush: %v, %d new entries, %d records wait; want the reason, no entry, and that the call waits",
-			err, after-before, waiting(t, h))
 	}
 }

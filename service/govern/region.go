@@ -47,12 +47,13 @@ func (j *Judge) asRegion(about *subject, findings []guard.Finding) (sent disclos
 		return disclosure{}, nil
 	}
 
-	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: j.inRegion.Tools.Find(about.Tool), Complete: true}
+	declared := j.inRegion.Tools.Find(about.Tool)
+	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
 	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
 	demanded := effect.AnySelects(j.policy.Disclose, ifPrivate)
 
 	// A dry run counts only if the leader sees it.
-	needed := demanded || (evidence.Declared != nil && guard.IsDryRun(evidence.Declared, analysis.Arguments(about.Args)))
+	needed := demanded || (declared != nil && guard.IsDryRun(declared, analysis.Arguments(about.Args)))
 	if needed || (j.policy.SendsInput && about.Tool != ToolModel) {
 		sent = j.disclose(about, evidence.Signed, needed)
 	}
@@ -150,7 +151,7 @@ func (w *judgment) applyFate() {
 		w.impose(effect.Rule{
 			Name:     ruleDisclose,
 			Decision: effect.Deny,
-			Message: "The constitution demands that the region gets this call's input, which cannot be sent because it " +
+			Message: "The constitution demands this call's input, which cannot be sent because it " +
 				ruled.sent.obstacle + ". Change the input, or divide the call.",
 		})
 	}

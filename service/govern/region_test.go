@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// withTools leaves only the deny rules, and declares two tools.
+// withTools leaves only a rule that no call meets, and declares two tools.
 func withTools(d *federation.Document) {
-	d.Constitution.Rules = slices.DeleteFunc(d.Constitution.Rules, func(r effect.Rule) bool { return asks(&r) })
+	d.Constitution.Rules = []effect.Rule{{Name: "idle", Decision: effect.Deny, Match: effect.Match{Tool: []string{"idle"}}}}
 	d.Constitution.Tools = effect.Declarations{
 		"refund": {Does: "pays"},
 		"purge":  {Does: "deletes", Arguments: map[string]string{"preview": "dry_run"}},
@@ -207,4 +207,22 @@ func TestALowSNRWaitsWithoutARule(t *testing.T) {
 	if got.Verdict != effect.Ask || got.Rule != fate.SNRRuleName {
 		t.Errorf("the decision is %s by %q, want a question by %s", got.Verdict, got.Rule, fate.SNRRuleName)
 	}
+}
+
+func TestACallAboveALimitHasOneEntryAndCostsNoReputation(t *testing.T) {
+	d := deskWith(t, `{name: once, deny: {tool: refund}, above: {limit: 1, per: day}}`)
+	h := quietHome(t, d.node.URL)
+	avoidMidnight()
+
+	runCall(t, h, refundOf(t, 5))
+	wantVerdict(t, h, "above the limit", refundOf(t, 6), effect.Deny)
+	succeed(t, h.End(t.Context(), Session{Agent: bot, ID: "s"}))
+	flush(t, h)
+
+	proofs := ledger(t, d.node)
+	const want = "computing terminated=done computing!FATE_VIOLATION"
+	if story(proofs) != want || reputationOf(t, h) != reputation.Clean().Reputation {
+		t.Errorf("the ledger has %q with reputation %v, want %q at no cost", story(proofs), reputationOf(t, h), want)
+	}
+	wantSameAsLog(t, h, proofs, 2, "")
 }

@@ -71,6 +71,7 @@ func TestRepeats(t *testing.T) {
 		both := []*Governor{h, reopen(t, h)}
 		call := shellCall(t, "t1", c.command)
 		call.CanAsk = c.canAsk
+		attendOffline(t, h, call.Agent)
 		got := make([]Decision, 6)
 		var all sync.WaitGroup
 		for i := range got {
@@ -99,7 +100,7 @@ func TestRepeats(t *testing.T) {
 
 		succeed(t, h.End(t.Context(), Session{Agent: call.Agent, ID: call.Session}))
 		if c.verdict == effect.Deny {
-			wantRecords(t, h, 2, c.command+":"+c.log)
+			wantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
 		} else { // the last answer has let it run again
 			wantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
 		}

@@ -84,7 +84,7 @@ func TestQuota(t *testing.T) {
 
 	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
 	h := newHome(t, n.URL)
-	for call := range 3 {
+	for call := range 5 {
 		id := fmt.Sprintf("t%d", call)
 		if s := tell(t, h, bashBefore("s1", id, "make test")); s.decision() != "" {
 			t.Fatalf("call %d: %+v", call, s)

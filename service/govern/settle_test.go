@@ -76,10 +76,10 @@ var refusals = []refusal{
 		entry:   true,
 		alone:   isRecorded,
 	},
-	{code: pci.RejectBudgetExceeded, reasons: "tier-fixed budget-exceeded unlicensed", entry: true, alone: isRecorded},
+	{code: pci.RejectBudgetExceeded, reasons: "budget-tier-fixed budget-exceeded unlicensed", entry: true, alone: isRecorded},
 	{
 		code:    pci.RejectInvariantFailed,
-		reasons: "step-not-allowed recovery-needs-reason too-many-tips too-many-lasting-records",
+		reasons: "step-not-allowed no-running-call recovery-needs-reason too-many-tips too-many-lasting-records",
 		entry:   true,
 		alone:   isRecorded,
 	},

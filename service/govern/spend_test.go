@@ -253,7 +253,7 @@ func TestGatewaysOfOneOwnerShareTheDay(t *testing.T) {
 		t.Errorf("the ledger has %q, want %q", got, want)
 	}
 
-	refusal, proof := logged(t, one)[1], ledger(t, n)[3]
+	refusal, proof := logged(t, one)[1], ledger(t, n)[1]
 	data, err := pci.Parse(homefile.Marshal(proof.data), pci.Limits{})
 	if differs := one.Compare(refusal, LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
 		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)

@@ -147,6 +147,8 @@ func TestStandingApproval(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
+	attend(t, h, n, "a")
+	attend(t, h, n, "b")
 	shop, other := twoProjects(t)
 	s := approveAlways(t, n, h, shop)
 	c := commandIn(t, "a", shop+"/src", skipsCheck)
@@ -181,6 +183,8 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
+	attend(t, h, n, "a")
+	attend(t, h, n, "b")
 	shop, other := twoProjects(t)
 	s := approveAlways(t, n, h, shop)
 	asks := func(when, agent, rule, project, command string) {
@@ -216,6 +220,7 @@ func TestStandingApprovalCannotBeForged(t *testing.T) {
 
 func TestQuestionHintsAtStandingApproval(t *testing.T) {
 	h, _ := signedHome(t, settings.Enforce)
+	attendOffline(t, h, "a")
 	shop, _ := twoProjects(t)
 	for command, want := range map[string]bool{skipsCheck: true, skipsCheck + "; npm publish": false} {
 		if d := h.Before(t.Context(), commandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Reason, "`bizra approve --always ") != want {

@@ -98,6 +98,7 @@ func TestSecondIntegrationTrustsNoFile(t *testing.T) {
 
 	n := region(t)
 	h := newHome(t, n.URL)
+	attend(t, h, n, "claude-code")
 	hook, second := twoIntegrations(t, "proxy", "refund")
 	hook.CanAsk = true
 	wantVerdict(t, h, "at the hook", hook, effect.Ask)

@@ -323,13 +323,15 @@ func TestACallWaitsForItsRegion(t *testing.T) {
 }
 
 func TestWhenAClickIsEnough(t *testing.T) {
-	home := deskWith(t,
+	d := deskWith(t,
 		`{name: all, ask: {tool: "*"}}`,
 		`{name: owner, ask: {tool: a}, by: owner}`,
 		`{name: team, ask: {tool: b}, by: "team:finance"}`,
 		`{name: hard, deny: {tool: c}, above: {limit: 9, per: day}}`,
 		`{name: soft, ask: {tool: d}, above: {limit: 9, per: day}}`,
-	).laptop()
+	)
+	home := d.laptop()
+	attend(t, home, d.node, bot)
 
 	wantWait(t, home, clickable(callOf(t, "a", `{}`)), "Ask the user")
 	wantWait(t, home, clickable(callOf(t, "b", `{}`)), "team finance")

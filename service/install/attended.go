@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// The region takes a click in an agent CLI as an approval only if an operator has registered the agent as attended. In a
-// team, the workstation's invitation does that.
+// The region takes a click in an agent CLI as an approval only if an operator has registered the agent as attended.
+// In a team, the workstation's invitation does that.
 
 // fileSetupKey is the operator key of a region without an approver. It is deleted once the agents are registered.
 const fileSetupKey = "setup.key"
@@ -88,7 +88,9 @@ func (u *upRun) unregisteredAgents(ctx context.Context, region *client.Client) (
 	return agents, nil
 }
 
-func (u *upRun) register(ctx context.Context, region *client.Client, agents []operate.Agent, operator pci.Signer) error {
+func (u *upRun) register(
+	ctx context.Context, region *client.Client, agents []operate.Agent, operator pci.Signer,
+) error {
 	for _, agent := range agents {
 		if _, err := operate.RegisterAgent(agent).Submit(ctx, region, client.Operator(operator)); err != nil {
 			return fmt.Errorf("register %s: %w: run `bizra up` again", agent.ID, err)

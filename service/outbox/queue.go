@@ -302,16 +302,22 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 		Payload: &client.Payload{Action: action.SessionTransition, Data: data},
 		Denied:  s.denies(step),
 	}
-	_, err = chain.Sign(next, func(p *client.Payload) (*client.Proof, error) { return s.complete(p, step.Texts) })
-	if err != nil || next.Denied || step.To != StateComputing {
-		return err
-	}
+	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
+		proof, err := s.complete(payload, step.Texts)
+		if err == nil && step.To == StateComputing {
+			s.queue.noteEnding(proof, endingIn(stored))
+		}
+		return proof, err
+	})
+	return err
+}
 
-	if s.queue.Endings == nil {
-		s.queue.Endings = map[string]ending{}
+// noteEnding keeps the result of a call for the step after it. Even a predicted denial may become the tip.
+func (queue *sessionQueue) noteEnding(call *client.Proof, result ending) {
+	if queue.Endings == nil {
+		queue.Endings = map[string]ending{}
 	}
-	s.queue.Endings[chain.Ahead().Head] = endingIn(stored)
-	return nil
+	queue.Endings[fmt.Sprintf("%x", call.Envelope.Digest())] = result
 }
 
 // fieldsOf completes the data of a step with all that depends on its place in the session.

@@ -30,7 +30,10 @@ func standIn(item *store.Item) store.Step {
 	data := StepData{To: StateSuspended, Reason: "the region refused a record"}
 	data.Meta = standInMeta(item, original)
 	if spent := item.Spent; spent != (budget.Amount{}) {
-		data.Spent = &budget.Amount{Tokens: min(spent.Tokens, budget.AmountMax), Cost: min(spent.Cost, budget.AmountMax)}
+		data.Spent = &budget.Amount{
+			Tokens: min(spent.Tokens, budget.AmountMax),
+			Cost:   min(spent.Cost, budget.AmountMax),
+		}
 	}
 
 	// Only one entry of a call may have its effects, or the call would be listed twice.

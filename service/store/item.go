@@ -80,7 +80,7 @@ type Turn struct {
 	Marks    []byte   `json:"marks,omitempty"`   // of the newest calls and edits
 	Same     int      `json:"same,omitempty"`    // equal calls in a row
 
-	Allowed int64         `json:"allowed,omitempty"` // calls that count toward the turn's budget, including running ones
+	Allowed int64         `json:"allowed,omitempty"` // calls counted toward the budget, including running ones
 	Ledger  LedgerSession `json:"ledger,omitzero"`
 
 	Spent budget.Amount `json:"spent,omitzero"` // in all turns of the session

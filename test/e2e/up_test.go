@@ -287,7 +287,7 @@ func TestJoinTeam(t *testing.T) {
 	}
 
 	u.must("up", "--no-team")
-	if sessions := u.must("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "validated") {
+	if sessions := u.must("session", "list"); !strings.Contains(sessions, "terminated") || strings.Contains(sessions, "computing") {
 		t.Errorf("joining did not end the sessions of the laptop's own ledger:\n%s", sessions)
 	}
 	u.call("c4", "git log")

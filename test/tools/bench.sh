@@ -77,7 +77,7 @@ answers) ## Recorded answers of providers that the gateway breaks or miscounts (
 	build
 	"${PYTHON:-python3}" test/tools/answers.py bin/bizra "$@"
 	;;
-coding) ## The questions of the rule outside-target in the agent transcripts of six public projects (clones them; 2 GB)
+coding) ## Interruptions, budget trips and breaker trips in the agent transcripts of six public projects (clones them; 2 GB)
 	build
 	test/tools/coding.py bin/bizra bin/coding "$@"
 	;;

@@ -117,7 +117,7 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *ch
 			}
 
 			// One entry opens the session, and each call has two.
-			waiting := max(int64(calls)-(u.entries-1)/2, 0)
+			waiting := max(int64(calls)-u.entries, 0)
 			fmt.Fprintf(w, "%6.0f %6d %6d\n", time.Since(began).Seconds(), calls-warm, waiting)
 		}
 		return nil

@@ -204,7 +204,7 @@ func (s *service) usage(ctx context.Context) (u usage, err error) {
 	return usage{agent.Accepted, agent.Quotas.Day.Bytes}, err
 }
 
-// results counts the steps to the state validated in all sessions. Each is the result of a call.
+// results counts the steps to the state computing in all sessions. Each is a call with its result.
 func (s *service) results(ctx context.Context) (n int64, err error) {
 	var list struct {
 		Sessions []struct {
@@ -225,7 +225,7 @@ func (s *service) results(ctx context.Context) (n int64, err error) {
 				return 0, err
 			}
 			for _, node := range history.Nodes {
-				if node.State == "validated" {
+				if node.State == "computing" {
 					n++
 				}
 			}
