@@ -39,7 +39,7 @@ func newLogCommand() *cobra.Command {
 	cmd := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with
 secrets masked. With a login or --node it shows the calls of all agents of a region. The region knows the effects
-that an agent claims, not the text.
+that an agent claims, and adds those that it finds in any input that it gets.
 
   allowed     no rule was against it            denied       by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
@@ -398,20 +398,18 @@ func (p *logPrinter) list(calls ...client.Call) error {
 // addHeader chooses the columns that suit the first calls.
 func (p *logPrinter) addHeader(calls []client.Call) {
 	folder := "FOLDER"
-	effects := "EFFECT"
 	p.table.main = 4
 	p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
 
 	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
 	hasFolders := slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" })
 	if !hasFolders {
-		effects = "CLAIMED EFFECT"
 		folder = "MACHINE"
-		p.table.optional = []string{effects, "MACHINE", "AGENT", "RULE"}
+		p.table.optional = []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
 	}
 
 	p.table.shared = []string{folder, "AGENT"}
-	p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", effects, "DECISION", "RULE")
+	p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
 }
 
 // callTime returns when a call ran, and its other time if that differs.

@@ -242,7 +242,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	source := ""
 	// Without a record, the guard of this machine has not seen the call.
 	if s.Record == nil {
-		source = ", as the agent claims"
+		source = ", as the agent claims or the region found"
 	}
 
 	for i, e := range s.Effects {
@@ -309,9 +309,13 @@ func (s *shownCall) writeResult(line lineFunc) {
 	case store.ResultBlocked:
 		line("result", "did not run: the agent CLI refused it")
 	case store.ResultUnknown:
-		line("result", "unknown: the agent CLI reported none")
+		line("result", "not reported")
 	default:
-		line("result", "%s after %v", s.Result, time.Duration(s.TookMillis)*time.Millisecond)
+		took := ""
+		if s.TookMillis > 0 || s.Record != nil {
+			took = fmt.Sprint(" after ", time.Duration(s.TookMillis)*time.Millisecond)
+		}
+		line("result", "%s%s", s.Result, took)
 	}
 }
 

@@ -176,7 +176,8 @@ groups:
           runbook: docs/guides/runbooks.md#a-region-is-overloaded
 
       - alert: BizraNTUSlow
-        expr: histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_ntu_seconds_bucket[30m]))) > 200e-9
+        # The layer also decodes and encodes the session's NTU, so it takes microseconds. The limit is a bucket's bound.
+        expr: histogram_quantile(0.99, sum by (region, instance, le) (rate(bizra_fsm_layer_seconds_bucket{layer="ntu"}[30m]))) > 51.2e-6
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -184,7 +185,7 @@ groups:
           runbook: docs/guides/runbooks.md#a-region-is-overloaded
 
       - alert: BizraFATEDenials
-        # At least 100 judged proofs, so that a few denials do not count.
+        # At least 100 tool calls, so that a few denials do not count.
         expr: |
           1 - sum by (region) (rate(bizra_fsm_proofs_total{code="REJECT_FATE_VIOLATION"}[30m]))
             / sum by (region) (rate(bizra_fsm_layer_seconds_count{layer="fate"}[30m])) < 0.99
@@ -192,7 +193,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Only {{ $value | humanizePercentage }} of the steps in region {{ $labels.region }} passed the FATE check."
+          summary: "Only {{ $value | humanizePercentage }} of the tool calls in region {{ $labels.region }} passed the FATE gate."
           runbook: docs/guides/runbooks.md#many-steps-are-denied
 
       - alert: BizraMarketUnequal

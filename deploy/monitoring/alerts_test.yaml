@@ -272,12 +272,12 @@ tests:
   - name: a processor is slow
     interval: 1m
     input_series:
-      - {series: 'bizra_ntu_seconds_bucket{region="eu", instance="eu-1", le="2e-07"}', values: '0+180x90'}
-      - {series: 'bizra_ntu_seconds_bucket{region="eu", instance="eu-1", le="4e-07"}', values: '0+200x90'}
-      - {series: 'bizra_ntu_seconds_bucket{region="eu", instance="eu-1", le="+Inf"}', values: '0+200x90'}
-      - {series: 'bizra_ntu_seconds_bucket{region="us", instance="us-1", le="2e-07"}', values: '0+199x90'}
-      - {series: 'bizra_ntu_seconds_bucket{region="us", instance="us-1", le="4e-07"}', values: '0+200x90'}
-      - {series: 'bizra_ntu_seconds_bucket{region="us", instance="us-1", le="+Inf"}', values: '0+200x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="eu", instance="eu-1", le="5.12e-05"}', values: '0+180x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="eu", instance="eu-1", le="0.0002048"}', values: '0+200x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="eu", instance="eu-1", le="+Inf"}', values: '0+200x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="us", instance="us-1", le="5.12e-05"}', values: '0+199x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="us", instance="us-1", le="0.0002048"}', values: '0+200x90'}
+      - {series: 'bizra_fsm_layer_seconds_bucket{layer="ntu", region="us", instance="us-1", le="+Inf"}', values: '0+200x90'}
     promql_expr_test:
       - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
         eval_time: 20m

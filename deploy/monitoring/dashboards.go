@@ -213,7 +213,7 @@ func governance() board {
 		panels: []panel{
 			{
 				title: "FATE pass rate",
-				question: "Which share of the steps passes the FATE check? An alert fires below 99 %. " +
+				question: "Which share of the tool calls passes the FATE gate? An alert fires below 99 %. " +
 					"`bizra log --denied` shows what was denied.",
 				unit:   units.PercentUnit,
 				now:    true,
@@ -225,17 +225,12 @@ func governance() board {
 				},
 			},
 			{
-				title:    "Limited agents",
-				question: "How many agents does the circuit breaker restrain? `bizra agent show ID` gives the reason.",
+				title:    "Open circuit breakers",
+				question: "How many agents need approval for every call but a read? The Agents page names them.",
 				unit:     units.Short,
 				now:      true,
 				limits:   above(1),
-				queries: []query{
-					{
-						`max by (region, breaker) (bizra_fsm_agents_limited{region=~"$region"})`,
-						"{{region}} {{breaker}}",
-					},
-				},
+				queries:  []query{{`max by (region) (bizra_fsm_breakers_open{region=~"$region"})`, "{{region}}"}},
 			},
 			{
 				title:    "Evidence against regions",
@@ -247,8 +242,8 @@ func governance() board {
 			},
 			{
 				title: "FATE composite",
-				question: "How close are steps to the limit, which is 0.95 unless the constitution sets another? " +
-					"Denied steps count too.",
+				question: "Do tool calls reach the threshold, which is 0.95 unless the constitution sets another? " +
+					"Denied calls and pending approvals count too.",
 				unit:   units.Short,
 				score:  true,
 				limits: below(0.95),
@@ -263,14 +258,14 @@ func governance() board {
 			{
 				title: "FATE scores",
 				question: "Which of the four scores lowers the composite? These are averages. " +
-					"Ethics comes from the agent's claims, so it does not show that a step was harmless.",
+					"A score counts only where it was measured.",
 				unit:    units.Short,
 				score:   true,
 				queries: []query{{average("bizra_fate_score", "dimension"), "{{dimension}}"}},
 			},
 			{
 				title: "NTU belief",
-				question: "Do the observations that agents report change? Belief falls when they get worse. " +
+				question: "Do the results that agents report change? Belief falls when they get worse. " +
 					"It is no rate of success: it rises again while failures continue.",
 				unit:  units.Short,
 				score: true,
@@ -283,16 +278,13 @@ func governance() board {
 				},
 			},
 			{
-				title: "SNR, claimed and measured",
-				question: "Does outside text steer calls? Then the measured SNR falls. The claimed SNR is what " +
-					"agents say, and their pass rate limits it.",
-				unit:   units.Short,
-				score:  true,
-				limits: below(0.85),
+				title:    "Measured SNR",
+				question: "Does outside text steer calls? Then the measured SNR falls.",
+				unit:     units.Short,
+				score:    true,
+				limits:   below(0.85),
 				queries: []query{
-					{average("bizra_snr_claimed", "region"), "{{region}} claimed"},
-					{average("bizra_snr_measured", "region"), "{{region}} measured"},
-					{average("bizra_agent_pass_rate", "region"), "{{region}} pass rate"},
+					{average("bizra_snr_measured", "region"), "{{region}}"},
 				},
 			},
 			{
@@ -491,13 +483,14 @@ func performance() board {
 				queries:  []query{{average("bizra_fsm_layer_seconds", "layer"), "{{layer}}"}},
 			},
 			{
-				title:    "NTU observation",
-				question: "Is a processor slow or shared? 99 % of the observations should take less than 200 ns.",
-				unit:     units.Seconds,
-				limits:   above(200e-9),
+				title: "NTU observation",
+				question: "Is a processor slow or shared? 99 % of the observations should take less than 51 µs, " +
+					"including the decoding and encoding of the session's NTU.",
+				unit:   units.Seconds,
+				limits: above(51.2e-6),
 				queries: []query{
 					{
-						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_ntu_seconds_bucket{region=~"$region"}[$__rate_interval])))`,
+						`histogram_quantile(0.99, sum by (instance, le) (rate(bizra_fsm_layer_seconds_bucket{region=~"$region", layer="ntu"}[$__rate_interval])))`,
 						"{{instance}}",
 					},
 				},

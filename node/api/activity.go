@@ -191,14 +191,14 @@ func (s *Server) callCounts(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-type averageScores struct {
+type scoreSeries struct {
 	Scores []wire.AverageScores `json:"scores"`
 }
 
 func (s *Server) averageScores(r *http.Request, a args) (*reply, error) {
 	return s.inSteps(r, a, func(ctx context.Context, since, until time.Time, step time.Duration) (any, error) {
 		scores, err := s.cfg.Activity.Scores(ctx, since, until, step)
-		return averageScores{append([]wire.AverageScores{}, scores...)}, err
+		return scoreSeries{append([]wire.AverageScores{}, scores...)}, err
 	})
 }
 

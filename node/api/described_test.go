@@ -222,7 +222,7 @@ func TestReceiptIsDescribed(t *testing.T) {
 		all = append(all, text...)
 	})
 
-	for _, member := range []string{"gaps", "allocated", "over", "market", "unlicensed"} {
+	for _, member := range []string{"fate", "added", "budget", "market", "unlicensed"} {
 		if !bytes.Contains(all, []byte(`"`+member+`":`)) {
 			t.Errorf("no receipt had the member %s", member)
 		}

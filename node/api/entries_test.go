@@ -62,12 +62,13 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 	for i := range 480 {
 		id, head := fmt.Sprint("s", i%2), &heads[i%2]
 		if i%31 == 30 {
-			submit(i/5%2, "session.transition", fsmtest.Transition(id, "recovered"), *head, client.GateStep)
+			submit(i/5%2, "session.transition", fsmtest.Transition(id, "resumed"), *head, client.GateStep)
 		}
 		if i%53 == 52 {
 			submit(1, "session.transition", fsmtest.Transition(id, "active"), *head, client.GateClaims, unsure)
 		}
-		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4]), *head, "")
+		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4],
+			"meta", map[string]any{"description": "A step."}), *head, "")
 	}
 
 	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
@@ -191,7 +192,7 @@ func TestEntries(t *testing.T) {
 
 	t.Run("one entry", func(t *testing.T) {
 		e := answerOf[client.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
-		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate == nil || e.Sent.Description == "" {
+		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent.Description == "" {
 			t.Errorf("the last entry is %+v", e)
 		}
 		if e := answerOf[client.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "began") {

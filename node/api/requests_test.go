@@ -45,7 +45,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		func(d *pci.Draft) { d.Nonce[0]++ }))
 
 	// The fake backend has this text beside every entry.
-	call, _ := r.Ask(bot, "refund", "why", "amounts", map[string]any{"amount": 900})
+	call, _ := r.Ask(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
 	why := detached.Digest{SHA256: (&detached.Text{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
 

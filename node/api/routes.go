@@ -264,7 +264,7 @@ func (s *Server) activityRoutes() []route {
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(access.Reader, "/v1/activity/scores", "Average the measured FATE scores and the reputation by time",
-			averageScores{}, s.averageScores, append(slices.Clip(times), step)...).
+			scoreSeries{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
 		get(access.Reader, "/v1/activity/models",
 			"Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{},

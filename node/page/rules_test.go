@@ -29,7 +29,7 @@ import (
 const shopRules = `
 rules:
   - {name: no-export, deny: {who: "team:support", tool: export}}
-  - {name: refunds, ask: {tool: refund}, when: args.amount > 100, by: "team:finance", within: 4h}
+  - {name: refunds, ask: {tool: goodwill}, when: args.amount > 100, by: "team:finance", within: 4h}
   - {name: daily, deny: {tool: pay}, above: {sum: amount, limit: 499.5, per: day}}
   - {name: coupons, deny: {tool: coupon}, trial: true}
   - {name: guided, deny: {tool: guided}, message: See docs/reference/protocol.md first.}
@@ -82,7 +82,7 @@ func (s *shop) register(agent operate.Agent) client.Sender {
 	return client.Sender{Key: key, AgentID: agent.ID}
 }
 
-// call submits a call, and returns the index of its entry.
+// call submits a call without effects, and returns the index of its entry.
 func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) string {
 	s.t.Helper()
 	s.sessions++
@@ -94,7 +94,7 @@ func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) st
 	s.accepted(s.region.Submit(s.t.Context(), opened.Submission()))
 
 	fields := map[string]any{
-		"session": session, "tool": tool, "effects": []any{runs().Fields()},
+		"session": session, "tool": tool, "effects": []any{},
 		"input": map[string]any{"order": "<b>A-7</b>"}, "meta": map[string]any{"description": "Helps a customer."},
 	}
 	maps.Copy(fields, more)
@@ -114,11 +114,11 @@ func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) st
 
 func (s *shop) askRefund(amount int) *wire.Request {
 	s.t.Helper()
-	text := detached.Text{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"refund"}`, amount)}
+	text := detached.Text{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
 	digest, err := text.Digest()
 	s.must(err)
 
-	s.call("refund", map[string]any{"request": digest.Fields()}, text)
+	s.call("goodwill", map[string]any{"request": digest.Fields()}, text)
 	request, err := s.region.Request(s.t.Context(), "bot", hex.EncodeToString(digest.SHA256[:]), nil)
 	s.must(err)
 	return request
@@ -130,7 +130,7 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	s := newShop(t)
 	export := s.call("export", nil)
 	coupon := s.call("coupon", nil)
-	small := s.call("refund", map[string]any{
+	small := s.call("goodwill", map[string]any{
 		"cleared": []any{effect.NewCondition("region/refunds", "args.amount > 100").ID},
 		"input":   map[string]any{"amount": 20.5},
 		"amounts": map[string]any{"amount": 20_500_000},
@@ -141,18 +141,18 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	s.accepted(s.region.Reject(t.Context(), rejected, "It was paid twice.", s.fay))
 	approved := s.askRefund(900)
 	s.accepted(s.region.Approve(t.Context(), client.GrantFor(approved, time.Now().Add(time.Hour)), s.fay))
-	s.call("refund", map[string]any{"approval": approved.Call})
+	s.call("goodwill", map[string]any{"approval": approved.Call})
 
 	for path, wants := range map[string][]string{
 		"/governance": {
-			"two weeks. Rules in force", "tool: refund when: args.amount > 100 Asks signed by team:finance within 4",
+			"two weeks. Rules in force", "tool: goodwill when: args.amount > 100 Asks signed by team:finance within 4",
 			"3 1 approved, 1 not, 1 waiting", "region/no-export who: team:support tool: export Denies 1",
 			"above: 499.5 in amount per day Denies 0", "Would deny on trial 1 1 only on trial",
 		},
 		"/activity/" + export:                      {"wanted to call export", "cannot see whether", `export {"order":"<b>A-7</b>"}`, "Helps a customer."},
 		"/activity/" + coupon:                      {"Only rules on trial are against"},
 		"/activity/" + small:                       {"Cleared region/refunds", "For limits amount 20.5"},
-		"/activity/" + wire.ShortID(waiting.Call):  {`refund {"amount":700}`, "it waits for a person"},
+		"/activity/" + wire.ShortID(waiting.Call):  {`goodwill {"amount":700}`, "it waits for a person"},
 		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it. It was paid twice."},
 		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it. This attempt did not run"},
 		"/activity/" + wire.ShortID(approved.Call): {"Helps a customer.", "fay approved it"},

@@ -573,7 +573,7 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 		r.setDenied(receipt)
 		r.Rule = cmp.Or(r.Rule, meta.Rule) // without a ruling, a rule of the agent's machine asks
 	case to == session.Computing:
-		r.setAccepted(ruling, verdict)
+		r.setAccepted(ruling, meta)
 
 	// The other steps are mere records. The region did not evaluate them, so only the sender's word is known.
 	case verdict == wire.VerdictDenied, verdict == wire.VerdictWithheld:
@@ -590,10 +590,11 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 	}
 }
 
-// setAccepted sets the decision of a call that passed FATE. Its sender has a receipt that says so, and cannot relabel the
-// call as denied: its own verdict only counts as a report that the call did not run.
-func (r *Row) setAccepted(ruling *outcome.RuleDecision, verdict string) {
-	if verdict == wire.VerdictDenied || verdict == wire.VerdictWithheld {
+// setAccepted sets the decision of a call that passed FATE. Its sender has a receipt that says so, and cannot relabel
+// the call as denied: its own verdict only counts as a report that the call did not run.
+func (r *Row) setAccepted(ruling *outcome.RuleDecision, meta *wire.CallMeta) {
+	if meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld {
+		r.Message = fmt.Sprintf("The sender reports that rule %.80q stopped this accepted call.", meta.Rule)
 		r.Result = cmp.Or(r.Result, wire.ResultBlocked)
 	}
 

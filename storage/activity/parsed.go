@@ -36,7 +36,8 @@ func parseEntry(entry *fsm.Entry) *parsedEntry {
 // auditTool is the tool of a step that records the audit of a model's answer.
 const auditTool = "audit"
 
-// dropMisleadingMeta keeps a sender from passing off a tool call as a model call or an audit, and from making up results.
+// dropMisleadingMeta keeps a sender from passing off a tool call as a model call or an audit, and from making up
+// results.
 func (e *parsedEntry) dropMisleadingMeta() {
 	meta := &e.meta
 	if tool := e.at("tool").String(); tool != "" {
@@ -55,8 +56,8 @@ func (e *parsedEntry) dropMisleadingMeta() {
 	}
 }
 
-// recordsCall reports whether the entry is a tool call, or the mere record of one. Its meta is then about that call. The
-// meta of any other step is about the call that the step ends.
+// recordsCall reports whether the entry is a tool call, or the mere record of one. Its meta is then about that call.
+// The meta of any other step is about the call that the step ends.
 func (e *parsedEntry) recordsCall() bool {
 	return e.keys.To != "" && (e.at("tool").String() != "" || len(e.at("effects").Elems()) > 0)
 }

@@ -62,7 +62,7 @@ func TestMonitoring(t *testing.T) {
 	for _, query := range []string{ // a rate of 0 would also fill a panel
 		`sum by (region) (bizra_raft_commit_seconds_count)`,
 		`max by (region) (bizra_attest_certificate_seconds_count)`,
-		`sum by (region) (bizra_fate_composite_bucket{le="0.9499"})`, // the step without description
+		`sum by (region) (bizra_fate_composite_bucket{le="0.9499"})`, // the denied call
 	} {
 		await("both regions have "+query, Patience, func() bool { return server.finds(t, `count(`+query+` > 0) == 2`) })
 	}
@@ -105,7 +105,6 @@ func work(t *testing.T, r *Region) {
 
 	// Only a step with targets has a measured SNR.
 	rated := workload.TransitionStep("s-4", "computing", opened.Receipt.Head, "")
-	rated.Data["via"] = []any{"active"}
 	rated.Data["targets"] = map[string]any{"signal": 1, "noise": 0}
 	if _, err := agent.Submit(t.Context(), rated); err != nil {
 		t.Fatalf("a step with a target: %v", err)
@@ -116,11 +115,11 @@ func work(t *testing.T, r *Region) {
 		t.Fatal(err)
 	}
 
-	vague := workload.TransitionStep("s-5", "active", opened.Receipt.Head, "")
-	delete(vague.Data, "meta")
+	clicked := workload.TransitionStep("s-5", "computing", opened.Receipt.Head, "")
+	clicked.Data["approval"] = "click"
 	var refused *pci.Reject
-	if _, err := agent.Submit(t.Context(), vague); !errors.As(err, &refused) || refused.Code != pci.RejectFateViolation {
-		t.Fatalf("a step without description: %v", err)
+	if _, err := agent.Submit(t.Context(), clicked); !errors.As(err, &refused) || refused.Code != pci.RejectFateViolation {
+		t.Fatalf("a click of an unattended agent: %v", err)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/node/dev"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -163,9 +164,14 @@ func TestPagesOfAFederation(t *testing.T) {
 	}
 	browse(t, map[string]any{"task": "federation", "voters": voters}, func(cue string) {
 		switch verb, name, _ := strings.Cut(cue, " "); verb {
-		case "submit": // without a description
-			if r, err := coder.Do(ctx, client.Action{Operation: name, Type: "read", Input: "cart.go"}, nil); r == nil || r.Reason != "fate-below-min" {
-				t.Fatalf("a step without a description: %+v, %v; want that FATE refuses it", r, err)
+		case "submit": // it claims to only read
+			hidden := client.Action{
+				Tool:    name,
+				Input:   map[string]any{"command": "sed -i s/19/0/ cart.go"},
+				Effects: []effect.Effect{{Does: effect.Read, What: "files", Where: "project"}},
+			}
+			if r, err := coder.Do(ctx, hidden, nil); r == nil || r.Reason != "fate-below-min" {
+				t.Fatalf("a change that is declared as a read: %+v, %v; want that FATE refuses it", r, err)
 			}
 		case "join":
 			home := filepath.Join(eu.Dir, name)

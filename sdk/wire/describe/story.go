@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -24,7 +25,7 @@ func story(call *wire.Call) []string {
 	if call.Tool != "" {
 		wanted = "call " + call.Tool
 	}
-	if call.Main != nil {
+	if call.Main != nil && *call.Main != effect.UnknownTool() {
 		wanted = To(*call.Main)
 	}
 

@@ -212,13 +212,13 @@ const tasks = {
     await until(page, '.entries', 'session.merge')
 
     const denied = '.entries tr.is-denied'
-    check(!(await text(page, '.entries')).includes('apply_patch'), 'the ledger shows a proof before it was submitted')
-    await live(page, 'submit apply_patch', () => until(page, denied, 'apply_patch'))
-    const row = await page.$$eval(denied, rows => rows.find(r => r.textContent.includes('apply_patch')).id)
+    check(!(await text(page, '.entries')).includes('run_shell_command'), 'the ledger shows a proof before it was submitted')
+    await live(page, 'submit run_shell_command', () => until(page, denied, 'run_shell_command'))
+    const row = await page.$$eval(denied, rows => rows.find(r => r.textContent.includes('run_shell_command')).id)
     await page.locator(`#${row} .cmd a`).click()
     await until(page, '.call h2', 'Denied by FATE')
-    await until(page, '.call .gates li.stop', '0.855')
-    await until(page, '.call', 'description')
+    await until(page, '.call .gates li.stop', 'declared no change')
+    await until(page, '.call', 'The leader’s analysis')
     await until(page, '.call .signers .signed', 'eu')
     const entry = new URL(page.url()).pathname
     await page.setViewport({ width: 1440, height: 960 })
