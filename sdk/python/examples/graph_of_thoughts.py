@@ -75,10 +75,10 @@ def play(client: Client, node: str, numbers: list[int], model: str | None) -> bo
         tried.add((parent, thought))
         return thought
 
-    start = client.step(client.open(), "active", "plan", "make 24 from four numbers", input={"numbers": numbers})
+    start = client.step(client.open(), "active", "make 24 from four numbers", input={"numbers": numbers})
     print(f"The graph: {node}/sessions/{start.session}")
 
-    best = think(client, start, propose, check=check, task="plan", describe=lambda t: f"{t.steps[-1]}, from {t.source}")
+    best = think(client, start, propose, check=check, width=3, iterations=9, describe=lambda t: f"{t.steps[-1]}, from {t.source}")
     print(best)
     if best.converged and best.thought:
         print(", ".join(best.thought.steps))

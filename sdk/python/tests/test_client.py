@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 from urllib.request import urlopen
 
 import pytest
@@ -103,18 +102,18 @@ def test_keys_are_those_of_bizra(tmp_path: Path) -> None:
 def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
     url, document = federation
     with Client(Key(), url) as c:
-        start = c.step(c.open(), "active", "plan", "find a route to Århus 😀", input={"stops": 2})
-        ideas = [c.step(c.branch(start, name), "computing", "think", f"go by {name}") for name in ("rail", "road", "air")]
-        merged = c.merge(*(c.step(idea, "validated", "score", "it works", observation=0.9) for idea in ideas[:2]))
-        back = c.rollback(c.step(ideas[2], "failed", "score", "no airport"), start, "a dead end")
+        start = c.step(c.open(), "active", "find a route to Århus 😀", input={"stops": 2})
+        ideas = [c.call(c.branch(start, name), "think", f"go by {name}") for name in ("rail", "road", "air")]
+        merged = c.merge(*(c.step(idea, "validated", "it works", observation=0.9) for idea in ideas[:2]))
+        back = c.rollback(c.step(ideas[2], "failed", "no airport"), start, "a dead end")
         assert (merged.state, back.state) == ("validated", "active")
-        again = c.step(merged, "computing", "book", "buy the ticket")  # through committed and active
+        again = c.call(merged, "book", "buy the ticket")  # through committed and active
         assert c.attested(again).finality == "attested"
         record = verify(c.bundle(again), document)
         assert record.accepted and record.attested
         assert c.attested(again, wait="root").members["finality"] == "root"  # a federation without a parent is a root
         assert verify(c.bundle(again, wait="root"), document).entry == record.entry
-        assert record.entry["envelope"]["payload"]["data"]["via"] == ["committed", "active"]
+        assert (record.tool, record.entry["outcome"]["from"]) == ("book", "validated")
         assert b"rhus" not in c.bundle(start), "free text must stay beside the ledger, where it can be erased"
         assert verify(c.bundle(session=start.session), document).tips == sorted(t.digest for t in (start, back, again))
         assert len(c.get(f"/v1/sessions/{start.session}/history")["nodes"]) == 14
@@ -133,7 +132,7 @@ def test_only_the_signer_gets_a_bundle(tmp_path: Path) -> None:
 
 def test_async_client(federation: tuple[str, Path]) -> None:
     async def walk(c: AsyncClient) -> bytes:
-        return await c.bundle(await c.attested(await c.step(await c.open(), "terminated", "end", "nothing to do")))
+        return await c.bundle(await c.attested(await c.step(await c.open(), "terminated", "nothing to do")))
 
     async def main() -> list[bytes]:
         async with AsyncClient(Key(), ["http://127.0.0.1:1", federation[0]]) as c:
@@ -145,14 +144,14 @@ def test_async_client(federation: tuple[str, Path]) -> None:
 def test_steps_pass_through_states(client: Client) -> None:
     tip = client.open()
     for to in "suspended", "computing", "failed", "computing", "validated", "failed", "computing", "validated", "terminated":
-        tip = client.step(tip, to, "walk", "to the next state")
+        tip = client.call(tip, "walk") if to == "computing" else client.step(tip, to)
         assert tip.state == to
 
 
 def test_refusal_has_its_code_and_reason(client: Client) -> None:
     effects = [{"does": "delete", "what": "files", "where": "home", "whole": True}]
     with pytest.raises(ProofDenied) as caught:
-        client.step(client.open(), "computing", "clean", "remove everything", operation_type="delete", effects=effects)
+        client.call(client.open(), "clean", effects=effects)
     assert (caught.value.code, caught.value.name, caught.value.reason) == (13, "REJECT_FATE_VIOLATION", "fate-rule-denies")
     with pytest.raises(ProofDenied, match="REJECT_SCHEMA"):
         client.open("no spaces")
@@ -161,34 +160,35 @@ def test_refusal_has_its_code_and_reason(client: Client) -> None:
     assert alone.value.status == 409
 
 
-STEPS = json.loads((SDK.parents[1] / "test/testdata/vectors/steps.json").read_text())["cases"]
+def test_declared_effects_are_sorted_and_distinct(client: Client) -> None:
+    read, write = ({"does": does, "what": "files", "where": "project"} for does in ("read", "write"))
+    assert client.call(client.agent_id, "edit", effects=[write, read, write]).state == "computing"
 
 
-@pytest.mark.parametrize("case", STEPS, ids=lambda case: case["name"])
-def test_signs_the_same_effects_as_other_clients(client: Client, case: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    opened = client.open()
-    submit = Mock(wraps=client._submit)
-    monkeypatch.setattr(client, "_submit", submit)
-
-    reason = ""
-    try:
-        client.step(opened, "computing", description="A step of a test.", **case["given"])
-    except ProofDenied as denied:
-        reason = denied.reason
-
-    data = json.loads(submit.call_args.args[0].submission)["proof"]["payload"]["data"]
-    signed = {name: data[name] for name in ("operation_type", "effects") if name in data}
-    assert (signed, reason) == (case["signed"], case["reason"])
-
-
-def test_no_command_is_signed_without_the_guard(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_needs_no_guard(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bizra._guard.guard.running", None)
     monkeypatch.setattr("bizra._guard.guard.command", ["/missing/bizra-guard"])
-    with pytest.raises(FileNotFoundError):
-        client.step(client.open(), "computing", "tidy", "clean up", input={"command": "rm -rf ~"})
+    with pytest.raises(ProofDenied, match="home-or-system"):
+        client.call(client.agent_id, "tidy", {"command": "rm -rf ~"})
 
-    proof = client.sign("session.transition", {"to": "computing", "input": "Oslo"}, client.open())
-    assert b'"what":"unknown"' in proof.submission
+
+def test_one_call_is_one_proof(federation: tuple[str, Path]) -> None:
+    url, document = federation
+    with Client(Key(), url) as c:
+        first = c.call(c.agent_id, "Write", {"file_path": "notes.txt", "content": "hello"}, tier="nano")
+        second = c.call(first, "Bash", {"command": "ls"})
+        third = c.call(second, "Bash", {"command": "ls"}, previous="done")
+        nodes = c.get(f"/v1/sessions/{first.session}/history")["nodes"]
+        bundle = c.bundle(first)
+
+    assert [node.get("previous") for node in nodes] == [None, None, "done"]
+    assert third.budget == {"tier": "nano", "calls": 3, "limit": 7}
+    assert (first.fate["composite"], first.fate["scores"]["fidelity"]["score"]) == (1, 1)
+    assert str(Path.home()).encode() not in bundle, "the folders must be erasable"
+
+    record = verify(bundle, document)
+    assert "input_analysis" in record.entry
+    assert (record.tool, record.effects) == ("Write", [{"does": "write", "what": "files", "where": "project"}])
 
 
 def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
@@ -214,6 +214,9 @@ def test_signs_again_under_new_rules(client: Client) -> None:
     client.open()
     client._policy["policy_hash"] = "0" * 64
     assert client.open().state == "init"
+
+    client._policy["document_digest"] = "0" * 64
+    assert client.call(client.agent_id, "look").state == "computing"
 
 
 def test_lost_answer_makes_no_second_proof(client: Client, node: Node) -> None:

@@ -65,11 +65,22 @@ def test_the_best_thoughts_are_extended(client):
     assert [forks.index(parent) for parent in forks] == [0, 0, 2, 0, 4, 5, 5]
 
 
-@pytest.mark.parametrize(("task", "thoughts"), [("echo", 1), ("lookup", 3), ("reason", 12), ("plan", 27)])
-def test_the_budget_ends_the_search(client, task, thoughts):
+@pytest.mark.parametrize(
+    ("width", "iterations", "tier", "thoughts"), [(1, 1, "macro", 1), (1, 3, "macro", 3), (7, 9, "macro", 63), (3, 9, "nano", 6)]
+)
+def test_its_size_or_the_budget_ends_the_search(client, width, iterations, tier, thoughts):
     propose = Mock(side_effect=range(100))
-    best = think(client, client.open(), propose, check=lambda _: 0.9, task=task)
+    best = think(client, client.open(tier=tier), propose, check=lambda _: 0.9, width=width, iterations=iterations)
     assert (best.converged, propose.call_count, best.tip.state) == (False, thoughts, "suspended")
+
+
+def test_the_last_call_of_a_budget_can_converge(client):
+    first = think(client, client.open(tier="nano"), lambda _: None, key=str, width=1, iterations=5)
+    last = think(client, first.tip, lambda _: "a", check=lambda _: 1)
+    assert last.tip.state == "committed"
+
+    with pytest.raises(ProofDenied, match="BUDGET"):
+        think(client, last.tip, Mock(), key=str)
 
 
 @pytest.mark.parametrize("describe", [None, str])
@@ -94,7 +105,7 @@ def test_a_search_can_be_repeated_after_an_error(client, fault):
 def test_a_denied_thought_is_not_proposed(client):
     start, propose = client.open(), Mock()
     with pytest.raises(ProofDenied):
-        think(client, start, propose, key=str, operation_type="write")  # it lacks effects
+        think(client, start, propose, key=str, effects=[{"does": "send", "what": "secret", "where": "remote"}])
     propose.assert_not_called()
     assert tips(client, start) == [(start.digest, "init")]
 
@@ -104,7 +115,9 @@ def test_misuse(client):
     for ways in {}, {"key": str, "check": float}:
         with pytest.raises(ValueError, match="either check"):
             think(client, start, Mock(), **ways)
+    with pytest.raises(ValueError, match="at most 63"):
+        think(client, start, Mock(), key=str, width=8, iterations=8)
     with pytest.raises(TypeError, match="to_thread"):
         think(AsyncClient(Key()), start, Mock(), key=str)
     with pytest.raises(ValueError, match="is computing"):
-        think(client, client.step(start, "computing", "work", "other work"), Mock(), key=str)
+        think(client, client.call(start, "work"), Mock(), key=str)

@@ -103,6 +103,13 @@ def test_record_says_who_approved() -> None:
     assert [verify(*CASES[name]).approver for name in names] == ["fay", None, None]
 
 
+def test_record_has_the_signed_and_the_added_effects() -> None:
+    signed = verify(*CASES["an approved call"])
+    assert (signed.tool, signed.effects) == ("refund", [{"does": "send", "what": "money", "where": "remote"}])
+    added = verify(*CASES["an outcome with every member"])
+    assert (added.tool, added.effects) == (None, [{"does": "read", "what": "files", "where": "project"}])
+
+
 def test_document_must_have_the_pinned_digest() -> None:
     bundle, document = CASES["a proof, one region"]
     assert verify(bundle, document, digest=verify(bundle, document).document_digest)

@@ -1,14 +1,15 @@
 // Verifies bundles offline, in Node and in browsers. It takes the steps of `bizra verify`, which docs/reference/protocol.md defines.
 // It needs only a federation document that the caller trusts. It does no I/O and does not read the clock.
+// It has no guard, so it does not repeat the leader's analysis of a call's input.
 import { checkEntry, checkInclusion, descend, describe, includedMembers, path, type Level } from "./verify/anchors.js";
 import { checkCertificate } from "./verify/certificate.js";
 import { fromBase64, hexToBytes, included, sha } from "./verify/crypto.js";
-import { checkSignature, checkTexts, readSession, type readEntry, type Session } from "./verify/entry.js";
+import { checkSignature, checkTexts, readCall, readSession, type Effect, type readEntry, type Session } from "./verify/entry.js";
 import { adoption, follow, hasSameKeys, readDocument } from "./verify/federation.js";
 import { attempt, canonical, Fault, form, hex, int, list, need, object, optional, parse, quote, text, utf8, where } from "./verify/json.js";
 
 export type { Level };
-export type { Session, Tip } from "./verify/entry.js";
+export type { Effect, Session, Tip } from "./verify/entry.js";
 
 /** The step trust reads the given document. The others have the names that `bizra verify` gives them. */
 export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "texts" | "state" | "path";
@@ -40,6 +41,10 @@ export interface Proved {
   entry: string;
   /** Undefined for entries that the region made itself. In data, integers above 2^53 are rounded. */
   proof?: { digest: string; agent: string; key: string; action: string; data: Record<string, unknown>; accepted: boolean; reason: string };
+  /** The tool that the proof names. */
+  tool?: string;
+  /** The signed effects of a call, and those that the region added. This verifier does not derive them again. */
+  effects: Effect[];
   /** Who signed the approval with which the proof was accepted. Undefined if it had none, or only a click. */
   approver?: string;
   /** The texts that the bundle discloses. The proof has only their digests. */
@@ -63,6 +68,17 @@ function checkState(s: NonNullable<ReturnType<typeof bundleForm>["state"]>, { in
   need(included(s.chunk, index / 2048n, s.path, { size: (c.size + 2047n) / 2048n, root: s.root }) &&
     sha(utf8("bizra-state-v4:"), hexToBytes(s.root + s.rest)) === c.state, "the activity map does not match the attested state");
   return readSession(s.record);
+}
+
+/** describeCall returns clauses about the entry's tool call, or "" if it has none. */
+function describeCall(entry: ReturnType<typeof readEntry>, tool: string | undefined, effects: Effect[]): string {
+  if (!tool) return "";
+
+  let clauses = `; tool ${quote(tool)}`;
+  if (effects.length) clauses += `; effects: ${effects.map((e) => `${e.does} ${e.whole ? "all " : ""}${e.what} (${e.where})`).join(", ")}`;
+  if (!entry.proof?.outcome.fate) clauses += "; FATE did not evaluate this step";
+  if (entry.input_analysis) clauses += "; the leader's analysis of the input was not repeated here";
+  return clauses;
 }
 
 /**
@@ -115,8 +131,9 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const approver = p && !p.outcome.code ? p.outcome.ruling?.approver || undefined : undefined;
     const person = p?.outcome.ruling?.approved_by;
     const signer = approver && (person ? `${quote(person)} as ${quote(approver)}` : quote(approver));
+    const { tool, effects } = p ? readCall(p) : { tool: undefined, effects: [] };
     holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
-      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${signer ? `, approved by ${signer}` : ""}`);
+      ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${signer ? `, approved by ${signer}` : ""}${describeCall(e, tool, effects)}`);
 
     name = "signature";
     if (p) checkSignature(p);
@@ -146,7 +163,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
       data: JSON.parse(canonical(p.payload.data)), accepted: !p.outcome.code, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
-      region: c.region, index: Number(index), entry, proof, approver, texts: texts.map((t) => t.text), session, steps };
+      region: c.region, index: Number(index), entry, proof, tool, effects, approver, texts: texts.map((t) => t.text), session, steps };
   } catch (e) {
     throw e instanceof Fault ? new VerifyError(name, e.message, steps) : e;
   }

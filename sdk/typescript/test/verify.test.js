@@ -51,6 +51,13 @@ test("a valid bundle says who approved", () => {
   assert.deepEqual(["an approved call", "a call that waits"].map((name) => sdk.verify(...named(name)).approver), ["fay", undefined]);
 });
 
+test("a valid bundle has the signed and the added effects, and says what was not repeated", () => {
+  const call = sdk.verify(...named("an approved call"));
+  assert.deepEqual([call.tool, call.effects.map((e) => e.what)], ["refund", ["money"]]);
+  assert.match(call.steps.find((s) => s.name === "entry").result, /tool "refund".*was not repeated here/);
+  assert.deepEqual(sdk.verify(...named("an outcome with every member")).effects.map((e) => e.what), ["files"]);
+});
+
 test("the entry of a child is never taken for an own one", () => {
   const trees = cases.filter((c) => c.ledger);
   assert.ok(trees.length);

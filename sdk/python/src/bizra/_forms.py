@@ -154,23 +154,10 @@ _COSIGNERS = {"at": INT, "signatures": Many({"operator": HASH, "signature": SIGN
 _ADOPT = {"region": NAME, "version": INT, "digest": HASH, "cosigners?": _COSIGNERS}
 ADOPTIONS = {"federation.adopt": _ADOPT, "region.recover": _ADOPT | {"survivor root": HASH, "entries": INT, "kept?": FROM_1}}
 
-_BREAKER, _DIMENSION = "clear|throttled|muted|probation", "fidelity|accountability|transparency|ethics"
-_TASK = {
-    "tier": "nano|micro|meso|macro|mega",
-    "task": "transform|echo|classify|lookup|validate|summarize|analyze|generate|reason|plan|synthesize|debug|optimize|"
-    "architect|research|proof|consensus",
-}
-_LEFT = {"depth iterations time_ms tokens tracks": INT}
-_ALLOCATED = _TASK | _LEFT | {"complexity confidence time_seconds": _float, "extended_thinking": _bool, "ntu_window": INT}
-_BUDGET = _TASK | {"allocated": OrNull(_ALLOCATED), "left": _LEFT, "over": OrNull({"asked left": INT, "part": text(16)})}
-_GAP = {"composite gain least": _float, "dimension": _DIMENSION, "missing required": _bool, "part": text(32)}
-_FATE = {
-    "composite threshold": _float,
-    "gaps": Many(_GAP | {"words": Many(text(2048), 512)}, 32),
-    "passed": _bool,
-    "scores": {"accountability ethics fidelity transparency": _float},
-    "weakest": _DIMENSION,
-}
+_AGENT = {"breaker": "closed|open", "closes?": lambda v: fits(v, INT) and v != 0, "owner": text(256), "reputation": _float}
+_BUDGET = {"calls limit": INT, "tier": "nano|micro|meso|macro|mega"}
+_SCORE = {"by": "sender|leader|region", "reason": text(64), "score": OrNull(lambda v: _float(v) and v != -1)}
+_FATE = {"composite threshold": _float, "passed": _bool, "scores": {"accountability ethics fidelity transparency": _SCORE}}
 _EFFECT = {
     "does": "read|write|delete|run|send",
     "what": "files|source|edits|code|history|secret|personal|data|service|system|guard|money|message|memory|unknown",
@@ -178,6 +165,15 @@ _EFFECT = {
     "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 65)) and v == sorted(set(v)),
     "lost whole": _bool,
     "origin?": "outside",
+}
+SIGNED_EFFECTS = Many({"does what where origin?": text(16), "labels?": Many(text(32), 65), "lost? whole?": _bool}, 32)
+_ANALYSIS = {
+    "amounts?": Many({"argument": text(128), "millionths": INT}, 64, 1),
+    "cleared? held?": lambda v: fits(v, Many(text(96), 512, 1)) and v == sorted(v),
+    "dry_run?": lambda v: v is True,
+    "effects?": Many(_EFFECT, 32, 1),
+    "gap?": text(16, "(?s).+"),
+    "guard policy": text(32),
 }
 _RULING = {
     "above?": {"asked": OrNull(INT), "limit resets used": INT, "sum": text(128)},
@@ -193,7 +189,9 @@ _PROOF = {
     "head record reason": text(64),
     "session": text(128),
     "state": text(16),
-    "agent": OrNull({"breaker": _BREAKER, "claim_max pass_rate reputation": _float, "enough_at outcomes until": INT}),
+    "from?": text(16, "(?s).+"),
+    "added?": Many(_EFFECT, 33, 1),
+    "agent": OrNull(_AGENT),
     "budget": OrNull(_BUDGET),
     "fate": OrNull(_FATE),
     "ntu": OrNull({"belief entropy potential": _float}),
@@ -208,12 +206,6 @@ OUTCOMES = {
     "proof": _PROOF,
     "genesis": {"document state_version": INT, "document_digest": text(64)},
     "version": {"program": text(64), "state_version": INT},
-    "breaker": {
-        "agent_id": text(256),
-        "bad fresh outcomes until": INT,
-        "belief pass_rate reputation": _float,
-        "from to": _BREAKER,
-    },
     "epoch": {
         "cap_micro declared_micro each_micro epochs floor_micro gini_after_ppm gini_before_ppm holders lapsed lifted lowered "
         "number paid_micro pot_micro revoked tax_micro treasury_micro": INT
@@ -227,5 +219,6 @@ ENTRY = {
     "index time": INT,
     "ahead?": lambda v: fits(v, INT) and v != 0,
     "envelope": OrNull(is_object),
+    "input_analysis?": _ANALYSIS,
     "outcome": is_object,
 }

@@ -9,11 +9,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from hashlib import sha256
+from pathlib import Path
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from ._canonical import SIGNED_FIELDS, Object, canonical, envelope_digest, text_digest
-from ._effects import effects_of, normalized
+from ._effects import normalized
 from ._guard import guard
 from ._http import Answer, Awaiting, Blocking, Error, Nodes, Pruned, Steps, operation
 from ._key import Key
@@ -24,10 +25,6 @@ _Wait = Literal["attested", "root"]
 _MEMORY_BYTES_MAX = 4096
 _AGENT_PAGES_MAX = 10  # in which a key is looked up
 _PAGE_ITEMS_MAX = 500
-
-# A step passes through these states by itself if it cannot reach its goal directly.
-_ONWARD = {"init": "active", "validated": "committed", "committed": "active", "suspended": "resumed", "failed": "recovered"}
-_ONWARD |= {"resumed": "active", "recovered": "active"}
 
 
 class Proof(NamedTuple):
@@ -103,22 +100,47 @@ def _detach(data: Object, names: Sequence[str], texts: list[Object]) -> Object:
     for name in names:
         value = data.get(name)
         salt, value = value if isinstance(value, _Salted) else (secrets.token_bytes(32), value)
-        if text := canonical(value).decode() if name == "input" and value is not None else isinstance(value, str) and value:
+        is_json = name in ("input", "folders") and value is not None
+        if text := canonical(value).decode() if is_json else isinstance(value, str) and value:
             data[name] = text_digest(salt, text)
             texts.append({"salt": salt.hex(), "text": text})
     return data
 
 
-def _with_effects(action: str, data: Object, policy: Object) -> Steps[Object]:
-    """Returns the data of a proof with the effects to sign."""
-    data = dict(data)
-    effects = data.pop("effects", None)
-    if effects is None and action == "session.transition" and data.get("to") == "computing":
-        effects = yield lambda: effects_of(data, policy["constitution"].get("labels", {}))
+def _working_folders() -> Object:
+    """Returns the directories against which the leader resolves the paths of a call."""
+    here, home = Path.cwd(), Path.home()
+    project = here
+    for at in here, *here.parents:
+        if at in (home, at.parent):
+            break
+        if os.path.lexists(at / ".git"):
+            project = at
+            break
+    return {"dir": str(here), "project": str(project), "home": str(home)}
 
-    if effects is not None:
-        data["effects"] = normalized(effects)
-    return data
+
+def _transition(data: Object, texts: list[Object]) -> Object:
+    """Completes the data of a transition, and adds its attachments to `texts`."""
+    data = {name: value for name, value in data.items() if value is not None}
+    is_call = data.get("to", "computing") == "computing"
+    if is_call and "input" in data and "folders" not in data:
+        data["folders"] = _working_folders()
+
+    if "meta" in data:
+        data["meta"] = _detach(data["meta"], ["description", "rationale"], texts)
+    return _detach(data, ["input", "folders"], texts)
+
+
+def _described(data: Object, description: str) -> Object:
+    if not description:
+        return data
+    return data | {"meta": {"description": description} | data.get("meta", {})}
+
+
+def _policy_is_outdated(denied: ProofDenied) -> bool:
+    # A first call that names an earlier federation document looks like a step of an unknown session.
+    return denied.name == "REJECT_POLICY_MISMATCH" or denied.reason == "session-unknown"
 
 
 class _Operations(Nodes):
@@ -130,14 +152,14 @@ class _Operations(Nodes):
         agent_id: str | None = None,
         agent_type: str = "PAT",
         token: str | None = None,
-        ihsan: float = 0.95,
-        snr: float = 0.95,
+        ihsan: float = 1.0,
+        snr: float = 1.0,
         retries: int = 8,
     ) -> None:
         """`nodes` are URLs of one region. The default is $BIZRA_NODE, the region of `bizra up`, or that of `bizra dev`.
 
         `agent_id` is the key's name, by default the one that the region has for it.
-        `ihsan` and `snr` are the scores that proofs claim.
+        `ihsan` and `snr` are the scores that proofs claim. A claim can only lower a result.
         """
         super().__init__(nodes, retries)
         self.key, self.agent_id, self.ihsan, self.snr = key, agent_id or "agent-" + key.public[:16], ihsan, snr
@@ -190,15 +212,21 @@ class _Operations(Nodes):
         """Signs any action of docs/reference/protocol.md, without submitting it. A step names its `parent`."""
         policy, texts = (yield from self._rules()), list[Object]()
         yield from self._identify()
-        data = yield from _with_effects(action, data, policy)
+        if data.get("effects") is not None:
+            data = data | {"effects": normalized(data["effects"])}
 
         data = _detach(({"session": parent.session} if parent else {"region": policy["region"]}) | data, ["reason"], texts)
         if action == "memory.store":
             data = _detach(data, ["text"], texts)
         if action == "session.transition":
-            data = _detach(data, ["input", "intent"], texts)
-            data["meta"] = _detach(data.get("meta", {}), ["description", "rationale"], texts)
-        state_hash = parent.digest if parent else policy["document_digest"] if action == "session.open" else ""
+            data = _transition(data, texts)
+
+        state_hash = ""
+        if parent:
+            state_hash = parent.digest
+        elif action in ("session.open", "session.transition"):
+            state_hash = policy["document_digest"]
+
         envelope: Object = {
             "version": "1.0.0",
             "envelope_id": str(uuid.uuid4()),
@@ -221,7 +249,7 @@ class _Operations(Nodes):
         try:
             return _receipt((yield from self._request("/v1/proofs", self._token, proof.submission)), proof.digest)
         except ProofDenied as denied:
-            if denied.name == "REJECT_POLICY_MISMATCH":
+            if _policy_is_outdated(denied):
                 self._policy = {}
             if denied.name == "REJECT_ROLE_VIOLATION":  # an operator may register the key before the next proof
                 self._id_looked_up = False
@@ -234,7 +262,7 @@ class _Operations(Nodes):
         try:
             return (yield from self._submit((yield from self._sign(action, data, parent))))
         except ProofDenied as denied:
-            if denied.name != "REJECT_POLICY_MISMATCH":
+            if not _policy_is_outdated(denied):
                 raise
         return (yield from self._submit((yield from self._sign(action, data, parent))))
 
@@ -242,22 +270,37 @@ class _Operations(Nodes):
 
     @operation
     def open(self, /, session: str | None = None, **data: Any) -> Steps[Receipt]:
-        """Opens a session. `agents` names others who may continue it."""
+        """Opens a session without a call. `agents` names others who may continue it, and `tier` chooses its budget."""
         return self._record("session.open", {"session": session or secrets.token_hex(8)} | data)
 
     @operation
-    def step(self, /, parent: Receipt, to: str, operation: str, description: str, **data: Any) -> Steps[Receipt]:
-        """Goes on to a state. `data` has further fields of `session.transition`, such as `input`, `observation` or `effects`.
+    def call(
+        self,
+        /,
+        session: Receipt | str,
+        tool: str,
+        input: object = None,
+        description: str = "",
+        *,
+        previous: Literal["done", "failed"] | None = None,
+        tier: str | None = None,
+        **data: Any,
+    ) -> Steps[Receipt]:
+        """Submits a tool call. The region derives its effects from `input`. Run the call only if this returns.
 
-        Without `effects`, a step to computing gets those of its command, or else is signed as unknown.
+        `session` is the receipt of the step before, or the name of a new session, whose budget `tier` chooses.
+        `previous` is the result of the call before. Without it, the record says that none was reported.
+        `data` has further fields of `session.transition`, such as `effects` or `folders`.
         """
-        via, state = [], parent.state
-        ends = ("validated",) if to == "failed" else ("init", "committed", "suspended", "failed") if to == "terminated" else ()
-        while state not in ends and (state := _ONWARD.get(state, to)) != to:
-            via.append(state)
-        data["meta"] = {"description": description} | data.get("meta", {})
-        usual = {"to": to, "operation": operation, "operation_type": "execute", "input": {}} | ({"via": via} if via else {})
-        return self._record("session.transition", usual | data, parent)
+        data = _described(data, description) | {"tool": tool, "input": input, "previous": previous, "tier": tier}
+        if isinstance(session, str):
+            return self._record("session.transition", data | {"session": session})
+        return self._record("session.transition", data, session)
+
+    @operation
+    def step(self, /, parent: Receipt, to: str, description: str = "", **data: Any) -> Steps[Receipt]:
+        """Goes on to a state without a tool call. `data` has further fields, such as `previous` or `observation`."""
+        return self._record("session.transition", _described(data, description) | {"to": to}, parent)
 
     @operation
     def branch(self, /, tip: Receipt, name: str, **data: Any) -> Steps[Receipt]:

@@ -16,6 +16,7 @@ __all__ = ["Conclusion", "think"]
 
 T = TypeVar("T")
 _IHSAN_MIN = 0.95
+_THOUGHTS_MAX = 63  # a session has at most 64 tips, and the start is one
 
 
 @dataclass(frozen=True)
@@ -44,16 +45,18 @@ def think(
     check: Callable[[T], float] | None = None,
     key: Callable[[T], object] | None = None,
     describe: Callable[[T], str] | None = None,
-    task: str = "reason",
+    width: int = 2,
+    iterations: int = 6,
     **data: Any,
 ) -> Conclusion[T]:
-    """Calls `propose` until Ihsan reaches 0.95, or the region's budget for `task` ends. Pass either `check` or `key`.
+    """Calls `propose` until Ihsan reaches 0.95, at most `width` times in each iteration. Pass either `check` or `key`.
 
+    Each thought is a call of the tool `think`. The search ends early if the session's budget does.
     `propose` gets the thought to extend, which it must not change, or None to begin anew. It returns None at a dead end.
     `check` scores a thought from 0 to 1. The best thoughts above 0 are extended, and Ihsan is the best score.
     `key` returns a thought's answer, or None if it has none. Every thought begins anew, and Ihsan grows with an answer's lead.
     `describe` returns a short text about a thought, which the region's readers will see.
-    `data` has further members for each step to computing, such as `operation_type` or `effects`.
+    `data` has further fields for each of these calls, such as `effects`.
 
     It raises what these functions and the client raise. If that interrupts the search, `start` is still a tip.
     """
@@ -61,12 +64,14 @@ def think(
         raise TypeError("think needs a Client: in async code, pass one to asyncio.to_thread(think, ...)")
     if (check is None) == (key is None):
         raise ValueError("pass either check, which scores a thought, or key, which returns its answer")
+    if width < 1 or iterations < 1 or width * iterations > _THOUGHTS_MAX:
+        raise ValueError(f"width and iterations must be at least 1, and their product at most {_THOUGHTS_MAX}")
     if start.state in ("computing", "terminated"):
         raise ValueError(f"no thought can follow a step that is {start.state}: start from an active or validated one")
 
-    search = _Search(client, start, propose, check, key, describe, data | {"task": task})
+    search = _Search(client, start, propose, check, key, describe, data)
     try:
-        search.run()
+        search.run(width, iterations)
     except BaseException:
         # A session has at most 64 tips, so a retry needs the room. The first error is the one to report.
         with suppress(Error):
@@ -112,42 +117,42 @@ class _Search(Generic[T]):
 
     candidates: list[_Candidate[T]] = field(default_factory=list)
     thoughts: int = 0
-    budget: dict[str, int] = field(default_factory=dict)  # from the receipt of the first thought
+    calls_left: int = 0  # in the session's budget, after the latest thought
     unfinished: Receipt | None = None  # the tip of the thought in progress
 
-    def run(self) -> None:
-        for parent in self.parents():
+    def run(self, width: int, iterations: int) -> None:
+        for parent in self.parents(width, iterations):
             self.draw(parent)
             if any(candidate.score >= _IHSAN_MIN for candidate in self.candidates):
                 return
 
-    def parents(self) -> Iterator[_Candidate[T] | None]:
-        """Yields what each thought extends: one parent for each track of each iteration."""
-        yield None  # this thought brings the budget
-        tracks = self.budget["tracks"]
-        yield from [None] * (tracks - 1)
+            # The last call is kept for the conclusion.
+            if self.calls_left <= 1:
+                return
 
-        for _ in range(self.budget["iterations"] - 1):
+    def parents(self, width: int, iterations: int) -> Iterator[_Candidate[T] | None]:
+        """Yields what each thought extends: `width` parents in each iteration."""
+        for _ in range(iterations):
             # Votes must be independent, so only checked thoughts are extended. The newest wins a tie, to cross a plateau.
             promising = [c for c in reversed(self.candidates) if self.check and c.score > 0 and not c.dead_end]
-            best = sorted(promising, key=lambda c: -c.score)[:tracks]
+            best = sorted(promising, key=lambda c: -c.score)[:width]
             yield from best
-            yield from [None] * (tracks - len(best))
+            yield from [None] * (width - len(best))
 
     def draw(self, parent: _Candidate[T] | None) -> None:
         """Asks for one thought on a branch of its own, once the region has allowed that."""
         self.thoughts += 1
         name = f"thought-{self.thoughts}"
         self.unfinished = self.client.branch(parent.tip if parent else self.start, name)
-        self.unfinished = self.client.step(self.unfinished, "computing", name, "propose a thought", **self.data)
-        self.budget = self.budget or self.unfinished.budget["left"]
+        self.unfinished = self.client.call(self.unfinished, "think", description=f"propose {name}", **self.data)
+        self.calls_left = self.unfinished.budget["limit"] - self.unfinished.budget["calls"]
 
         thought = self.propose(parent.thought if parent else None)
         answer = self.key(thought) if self.key and thought is not None else thought
         if thought is not None and answer is not None:
             self.add(self.unfinished, thought, answer)
         else:
-            self.unfinished = self.client.step(self.unfinished, "validated", "no answer", "nothing to score", observation=0)
+            self.unfinished = self.client.step(self.unfinished, "validated", "no answer", observation=0)
             self.end(self.unfinished, "a dead end")
             if parent:
                 parent.dead_end = True
@@ -157,8 +162,8 @@ class _Search(Generic[T]):
         """Records a thought's score, and merges it with an equal thought."""
         equal = next((c for c in self.candidates if c.answer == answer), None)
         score = self.score(thought, equal)
-        description = (self.describe and self.describe(thought)) or "score the thought"
-        self.unfinished = self.client.step(tip, "validated", f"score {score:.3f}", description, observation=score)
+        description = (self.describe and self.describe(thought)) or f"score {score:.3f}"
+        self.unfinished = self.client.step(tip, "validated", description, observation=score)
 
         if equal:
             equal.tip = self.client.merge(self.unfinished, equal.tip)
@@ -200,10 +205,11 @@ class _Search(Generic[T]):
         if best:
             self.end(self.start, summary)
 
-        # The conclusion is a call of its own, so that it has a row on the session's page.
-        tip = self.client.step(tip, "computing", summary, "choose the best thought", operation_type="read")
-        tip = self.client.step(tip, "validated", "score", "the Ihsan of the search", observation=ihsan)
-        tip = self.client.step(tip, "committed" if converged else "suspended", "think", summary)
+        # The conclusion is a call of its own, so that it has a row on the session's page, which shows only its name.
+        if self.calls_left:
+            tip = self.client.call(tip, summary, description="choose the best thought")
+            tip = self.client.step(tip, "validated", "the Ihsan of the search", observation=ihsan)
+        tip = self.client.step(tip, "committed" if converged else "suspended", summary)
         return Conclusion(thought, converged, ihsan, self.thoughts, votes, tip)
 
     def abandon(self) -> None:
@@ -213,9 +219,9 @@ class _Search(Generic[T]):
 
         tip = self.unfinished
         if tip and tip.state == "computing":
-            tip = self.client.step(tip, "failed", "error", "the thought raised an exception", observation=0)
+            tip = self.client.step(tip, "failed", "the thought raised an exception", observation=0)
         if tip:
             self.end(tip, "the search was interrupted")
 
     def end(self, tip: Receipt, why: str) -> None:
-        self.client.step(tip, "terminated", "end", why)
+        self.client.step(tip, "terminated", why)

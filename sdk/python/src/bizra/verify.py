@@ -1,6 +1,7 @@
 """Verifies a bundle offline, with nothing but a federation document that you trust.
 
-The steps are those of `bizra verify`. See "Bundle" in docs/reference/protocol.md.
+The steps are those of `bizra verify`, except that the leader's analysis of a call's input is not repeated.
+See "Bundle" in docs/reference/protocol.md.
 """
 
 import argparse
@@ -19,6 +20,7 @@ from typing import Any, NamedTuple
 from . import _forms as forms
 from ._canonical import Object, canonical, envelope_digest, need, parse, signed_by, text_digest
 from ._documents import Document, check_signature, follow
+from ._effects import normalized
 
 _Source = bytes | str | os.PathLike[str]
 
@@ -58,6 +60,26 @@ class Record:
         """Who signed the approval with which the proof was accepted. None if it had none, or only a click."""
         ruling = self.entry["outcome"].get("ruling")
         return (ruling["approver"] or None) if self.accepted and ruling else None
+
+    @property
+    def tool(self) -> str | None:
+        """The tool that the proof names, or None."""
+        tool = self._step_data().get("tool")
+        return tool if isinstance(tool, str) else None
+
+    @property
+    def effects(self) -> list[Object]:
+        """The signed effects of a call, and those that the region added. This verifier does not derive them again."""
+        signed = self._step_data().get("effects")
+        if not forms.fits(signed, forms.SIGNED_EFFECTS):
+            signed = None
+
+        both = (signed or []) + self.entry["outcome"].get("added", [])
+        return normalized({name: value for name, value in effect.items() if value} for effect in both)
+
+    def _step_data(self) -> Object:
+        proof = self.entry["envelope"]
+        return dict(proof["payload"]["data"]) if proof and proof["payload"]["action"] == "session.transition" else {}
 
 
 def verify(bundle: _Source, document: _Source, *, digest: str | None = None, ledger: str | None = None) -> Record:
@@ -314,14 +336,14 @@ def _tips(state: Object, entry: Object, c: _Checkpoint) -> list[str]:
     need(root.hex() == state["root"] and commitment == c.state, "the state is not the attested one")
     stream = io.BytesIO(record)
     match _cbor(stream, 4), stream.read():
-        case [[str(), str(), list() | None, list() | None as tips, int(), int(), [bytes(), int(), int()]], _, _, _, _, _], b"":
+        case [[str(), str(), list() | None, list() | None as tips, int(), int(), [bytes(), int(), int()]], _, _, _, _], b"":
             need(all(type(t) is list and list(map(type, t)) == [bytes, int, int] for t in tips or []), "a tip has the wrong form")
             return [tip[0].hex() for tip in tips or []]
     raise ValueError("the record is not that of a session")
 
 
 def _cbor(stream: io.BytesIO, depth_max: int) -> Any:
-    """Reads the part of CBOR that a session's record uses. Floats are skipped, and become None like null."""
+    """Reads the part of CBOR that a session's record uses."""
 
     def take(count: int) -> bytes:
         data = stream.read(min(count, 65536))
@@ -352,13 +374,19 @@ def _main() -> int:
         return 3 if isinstance(error, NotValid) and error.step != "trust" else 1
     entry, told = record.entry, record.entry["kind"]
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
-        operation = proof["payload"]["data"].get("operation", proof["payload"]["action"])
-        told = f"{operation!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
+        what = record.tool or proof["payload"]["action"]
+        told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
     if record.approver:
         person = entry["outcome"]["ruling"].get("approved_by")
         told += ", approved by " + (f"{person!r} as " if person else "") + repr(record.approver)
     below = len(record.path) > 1
     print(f"entry {entry['index']} of {record.ledger if below else 'region ' + entry['region']}: {told}")
+    if record.tool and not entry["outcome"]["fate"]:
+        print("FATE did not evaluate this step")
+    for effect in record.effects:
+        print("effect:", canonical(effect).decode())
+    if "input_analysis" in entry:
+        print("the leader's analysis of the input was not repeated here: `bizra verify` does that if the bundle has the input")
     if record.levels_not_checked:
         print(f"levels above your document's federation: {record.levels_not_checked}, not checked")
     for ledger, proves in record.path if below or record.levels_not_checked else []:

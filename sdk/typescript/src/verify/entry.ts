@@ -33,14 +33,21 @@ export const endorsements = list(object({ region: text(63), signature: hex(64) }
 const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 65), "sorted and distinct",
   (names) => names.join() === [...new Set(names)].sort().join());
 const token = (names: string) => oneOf(...names.split(" "));
-const breaker = token("clear throttled muted probation"), dimensions = "accountability ethics fidelity transparency";
-const work = { tier: token("nano micro meso macro mega"),
-  task: token("transform echo classify lookup validate summarize analyze generate reason plan synthesize debug optimize architect research proof consensus") };
-const spending = wholes("depth iterations time_ms tokens tracks");
+const shortName = where(text(16), "left out if it is empty", (name) => name);
+const score = object({ by: token("sender leader region"), reason: text(64), score: nullable(where(float, "null if it was not measured", (f) => f !== -1)) });
 
+const verbs = "read write delete run send";
+const things = "files source edits code history secret personal data service system guard money message memory unknown";
+const places = "project temporary cache home system local remote unknown";
 const effect = object({
-  does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
-  where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool, origin: optional(token("outside")),
+  does: token(verbs), what: token(things), where: token(places), labels, lost: bool, whole: bool, origin: optional(token("outside")),
+});
+const conditions = optional(where(list(text(96), 512, 1), "sorted", (ids) => ids.every((id, i) => i === 0 || ids[i - 1] <= id)));
+const analysis = object({
+  guard: text(32), policy: text(32), gap: optional(shortName), cleared: conditions, held: conditions,
+  amounts: optional(list(object({ argument: text(128), millionths: whole }), 64, 1)),
+  dry_run: optional(where(bool, "left out if it is false", (set) => set)),
+  effects: optional(list(effect, 32, 1)),
 });
 const ruling = object({
   approval: text(16), approver: text(256), decision: text(16), rule: text(72), effect: optional(effect),
@@ -51,11 +58,10 @@ const ruling = object({
 
 const proofOutcome = object({
   code: where(whole, "a reject code", (code) => code >= 0n && code <= 104n), head: text(64), reason: text(64), record: text(64), session: text(128), state: text(16),
-  agent: nullable(object({ breaker, ...floats("claim_max pass_rate reputation"), ...wholes("enough_at outcomes until") })),
-  budget: nullable(object({ ...work, left: object(spending), over: nullable(object({ ...wholes("asked left"), part: text(16) })),
-    allocated: nullable(object({ ...work, ...spending, ...floats("complexity confidence time_seconds"), extended_thinking: bool, ntu_window: whole })) })),
-  fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(floats(dimensions)), weakest: token(dimensions),
-    gaps: list(object({ ...floats("composite gain least"), ...all(bool, "missing required"), dimension: token(dimensions), part: text(32), words: list(text(2048), 512) }), 32) })),
+  from: optional(shortName), added: optional(list(effect, 33, 1)),
+  agent: nullable(object({ breaker: token("closed open"), closes: optional(where(whole, "left out if it is 0", (n) => n)), owner: text(256), reputation: float })),
+  budget: nullable(object({ ...wholes("calls limit"), tier: token("nano micro meso macro mega") })),
+  fate: nullable(object({ ...floats("composite threshold"), passed: bool, scores: object(all(score, "accountability ethics fidelity transparency")) })),
   ntu: nullable(object(floats("belief entropy potential"))),
   ruling: nullable(ruling), trials: optional(list(text(72), 64, 1)),
   targets: optional(object({ measured_snr: float, ...wholes("noise signal") })),
@@ -67,7 +73,6 @@ const proofOutcome = object({
 const otherOutcomes: Record<string, Form<unknown>> = {
   genesis: object({ ...wholes("document state_version"), document_digest: text(64) }),
   version: object({ program: text(64), state_version: whole }),
-  breaker: object({ agent_id: text(256), from: breaker, to: breaker, ...wholes("bad fresh outcomes until"), ...floats("belief pass_rate reputation") }),
   epoch: object(wholes("cap_micro declared_micro each_micro epochs floor_micro gini_after_ppm gini_before_ppm holders lapsed lifted lowered number " +
     "paid_micro pot_micro revoked tax_micro treasury_micro")),
   document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),
@@ -78,10 +83,29 @@ const otherOutcomes: Record<string, Form<unknown>> = {
 export function readEntry(v: Json) {
   need(canonical(v).length <= 56 << 10, "the entry has more than 56 KiB");
   const e = object({ v: int(1n, 1n), kind: oneOf("proof", ...Object.keys(otherOutcomes)), index: whole, time: whole, region: text(63),
-    ahead: optional(where(whole, "left out if it is 0", (n) => n)), envelope: nullable(envelope), outcome: anyObject })(v, "entry");
+    ahead: optional(where(whole, "left out if it is 0", (n) => n)), envelope: nullable(envelope), input_analysis: optional(analysis), outcome: anyObject })(v, "entry");
   need((e.kind === "proof") === !!e.envelope, "exactly the entries of the kind proof have an envelope");
   otherOutcomes[e.kind]?.(e.outcome, "entry.outcome");
   return { ...e, proof: e.envelope ? { ...e.envelope, outcome: proofOutcome(e.outcome, "entry.outcome") } : undefined };
+}
+
+/** What a call does to what, and where. */
+export interface Effect { does: string; what: string; where: string; whole: boolean; lost: boolean; labels: string[]; origin?: string }
+
+const signedEffects = list(object({
+  does: token(verbs), what: token(things), where: token(places),
+  labels: optional(labels), lost: optional(bool), whole: optional(bool), origin: optional(token("outside")),
+}), 32);
+
+/** readCall returns the tool that a transition names, with its signed effects and those that the region added. */
+export function readCall({ payload, outcome }: NonNullable<ReturnType<typeof readEntry>["proof"]>): { tool?: string; effects: Effect[] } {
+  const step = payload.action === "session.transition" ? payload.data : new Map<string, Json>();
+  const signed = attempt(() => signedEffects(step.get("effects"), "")) || [];
+  const effects = [...signed, ...outcome.added ?? []].map(({ does, what, where, whole, lost, labels, origin }) =>
+    ({ does, what, where, whole: !!whole, lost: !!lost, labels: labels ?? [], ...origin && { origin } }));
+
+  const tool = step.get("tool");
+  return { tool: typeof tool === "string" ? tool : undefined, effects };
 }
 
 const textDigest = object({ sha256: hex(32), length: int(1n, 65536n), entropy: fraction });
@@ -124,10 +148,9 @@ export function readSession(record: Uint8Array): Session {
   const string = () => { const s = fromUtf8(take(head(3))); sound(s !== undefined); return s!; };
   const hash = () => (sound(head(2) === 32), bytesToHex(take(32)));
   const tip = (): Tip => (sound(head(4) === 3), { hash: hash(), state: states[head(0)] ?? "unknown", index: head(0) });
-  sound(head(4) === 6 && head(4) === 7);
+  sound(head(4) === 5 && head(4) === 7);
   const session = { id: string(), opener: string(), agents: array(string), tips: array(tip), nodes: head(0), last: (head(0), tip()) };
-  take(count(2)), head(0), sound(record[at] >= 0xf9), head(7), head(0); // the NTU, the failures, and the sum and number of scores
-  array(() => { sound(head(4) === 8), hash(), string(), string(); for (let i = 0; i < 5; i++) head(0, 1); }); // the budgets
+  take(count(2)), head(0), head(0), head(0); // the NTU, the failures, the tier and the calls
   sound(at === record.length);
   return session;
 }
