@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -23,8 +22,8 @@ func newAgentCommand() *cobra.Command {
 		`  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent list
   bizra agent show builder`,
-		newAgentRegisterCommand(), newAgentTeamsCommand(), newAgentRevokeCommand(), newAgentListCommand(),
-		newAgentShowCommand())
+		newAgentRegisterCommand(), newAgentTeamsCommand(), newAgentRevokeCommand(), newAgentResetCommand(),
+		newAgentListCommand(), newAgentShowCommand())
 }
 
 type agentRegisterOptions struct {
@@ -36,6 +35,7 @@ type agentRegisterOptions struct {
 	approverAgent []string
 	owner         string
 	teams         []string
+	attended      bool
 }
 
 func newAgentRegisterCommand() *cobra.Command {
@@ -55,6 +55,8 @@ clients. Laptops and containers make their own keys: use "bizra invite laptop" a
 	neededFlag(cmd, &opts.owner, "owner", "who is responsible for the agents; owners hold licenses",
 		"name who is responsible for the agent")
 	addTeamFlag(cmd, &opts.teams, "the agents")
+	cmd.Flags().BoolVar(&opts.attended, "attended", false,
+		"a person works at the agents' machine, so a click that they report counts as an approval")
 	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT, "type of the agents: PAT or SAT")
 	restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
 	cmd.Flags().StringArrayVar(&opts.agent, "agent", nil,
@@ -79,6 +81,7 @@ func (opts *agentRegisterOptions) run(cmd *cobra.Command, region *client.Client,
 	for _, a := range agents {
 		a.Owner = opts.owner
 		a.Teams = opts.teams
+		a.Attended = opts.attended
 		a.Type = opts.agentType
 		r, err := operator.Do(cmd.Context(), operate.RegisterAgent(a))
 		if err != nil {
@@ -178,14 +181,8 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 		return usagef("name an agent, and then either all its teams or --none; `bizra agent list` shows the teams")
 	}
 
-	home, err := governorIfSetUp()
-	if err != nil {
+	if err := opts.defaultToApprover(opts.contextName()); err != nil {
 		return err
-	}
-
-	// After `bizra up` without a team, the region's operator is the key that approves calls.
-	if opts.operatorKey == "" && home != nil && opts.contextName() == "" {
-		opts.operatorKey = home.ApproverPath()
 	}
 
 	name := args[0]
@@ -193,6 +190,58 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 	shown := cmp.Or(strings.Join(teams, ", "), "none")
 	return opts.asOperator(cmd, region, operate.SetTeams(name, teams),
 		"the teams of %s are now: %s (connected machines follow within a minute)", name, shown)
+}
+
+// defaultToApprover chooses the key that approves calls, unless the user has another key or a login. After `bizra up`
+// without a team, that key is the region's operator.
+func (opts *operatorOptions) defaultToApprover(login string) error {
+	home, err := governorIfSetUp()
+	if opts.operatorKey == "" && home != nil && login == "" {
+		opts.operatorKey = home.ApproverPath()
+	}
+	return err
+}
+
+type agentResetOptions struct {
+	clientOptions
+	operatorOptions
+
+	reason string
+}
+
+func newAgentResetCommand() *cobra.Command {
+	opts := &agentResetOptions{}
+	cmd := &cobra.Command{
+		Use:   "reset AGENT",
+		Short: "Close an agent's circuit breaker, and restore its reputation",
+		Args:  takes("an agent_id"),
+		Long: `After many denied calls, an agent's circuit breaker opens, and every call but a read requires approval.
+It closes by itself once the denials have stopped for a while. reset closes it now, for all instances of the agent.
+First check with "bizra log" what the agent has tried.
+
+Only an operator can do this. After "bizra up" without a team, that is you, with the key that approves calls.`,
+		Example: "  bizra agent reset builder --reason 'fixed its prompt'",
+		RunE:    opts.onNode(opts.run),
+	}
+
+	opts.addNodeFlag(cmd)
+	opts.addOperatorFlags(cmd)
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason for the reset")
+	return cmd
+}
+
+func (opts *agentResetOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	if err := opts.defaultToApprover(opts.contextName()); err != nil {
+		return err
+	}
+
+	// The argument may be the name that instances share.
+	agent, err := readAgent(cmd, region, args)
+	if err != nil {
+		return err
+	}
+	return opts.asOperator(cmd, region, operate.ResetAgent(agent.AgentID, opts.reason),
+		"the circuit breaker of %s is closed", args[0])
 }
 
 type agentRevokeOptions struct {
@@ -271,11 +320,15 @@ func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ 
 }
 
 func printAgents(w io.Writer, all *client.Agents) {
-	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY\tTEAMS")
+	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY\tATTENDED\tTEAMS")
 	for _, a := range all.Agents {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+		attended := "no"
+		if a.Attended {
+			attended = "yes"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 			a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey,
-			cmp.Or(strings.Join(a.Teams, ","), "-"))
+			attended, cmp.Or(strings.Join(a.Teams, ","), "-"))
 	}
 }
 
@@ -286,8 +339,8 @@ func newAgentShowCommand() *cobra.Command {
 		Short:   "Show an agent's registration, record and limits",
 		Args:    takes("an agent_id"),
 		Example: "  bizra agent show alice",
-		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region
-throttles or mutes it. All values are as of the time of the region's last entry.
+		Long: `show prints an agent's registration, the results of its proofs, its reputation, its circuit
+breaker and its quotas. The quotas are as of the region's last entry.
 
 For the name that replicas share, it shows one of them, if possible one that has access.`,
 		RunE: reads(opts, readAgent, printAgent),
@@ -315,7 +368,11 @@ func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*clien
 }
 
 func printAgent(w io.Writer, agent *client.AgentRecord) {
-	fmt.Fprintf(w, "agent\t%s (%s) of %s\n", agent.AgentID, agent.AgentType, agent.Owner)
+	owner := "of " + agent.Owner
+	if agent.SelfRegistered {
+		owner = "with no owner: it registered itself"
+	}
+	fmt.Fprintf(w, "agent\t%s (%s) %s\n", agent.AgentID, agent.AgentType, owner)
 	fmt.Fprintf(w, "public key\t%s\n", agent.PublicKey)
 	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(agent.Registered.String()), revoked(&agent.Agent))
 	if len(agent.Teams) > 0 {
@@ -324,20 +381,17 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 	if agent.Approver {
 		fmt.Fprintf(w, "approver\tof other agents of %s\n", agent.Owner)
 	}
+	if agent.Attended {
+		fmt.Fprintln(w, "attended\ta click that it reports counts as an approval")
+	}
 
-	fmt.Fprintf(w, "entries\t%d accepted, %d denied; %d steps failed\n", agent.Accepted, agent.Refused, agent.Failed)
-	fmt.Fprintf(w, "outcomes\t%d counted\n", agent.Outcomes)
-
-	// The limit is rounded down, because a claim above it would be denied.
-	claimMax := math.Floor(agent.ClaimMax*1e4) / 1e4
-	fmt.Fprintf(w, "pass rate\t%.4f; may claim up to %.4f\n", agent.PassRate, claimMax)
-	fmt.Fprintf(w, "NTU\tbelief %.4f, entropy %.4f, potential %.4f over the last %d outcomes\n",
-		agent.NTU.Belief, agent.NTU.Entropy, agent.NTU.Potential, agent.Observed)
-	fmt.Fprintf(w, "reputation\t%.4f\n", agent.Reputation)
+	fmt.Fprintf(w, "entries\t%d accepted, %d denied\n", agent.Accepted, agent.Refused)
+	fmt.Fprintf(w, "reputation\t%.2f\n", agent.Reputation)
 
 	breaker := agent.Breaker.String()
-	if agent.DecidedAt != 0 {
-		breaker += ", decided at " + describe.LogTime(agent.DecidedAt.String())
+	if agent.Closes != 0 {
+		breaker += fmt.Sprintf(" until %s or `bizra agent reset`: every call but a read requires approval",
+			describe.LogTime(agent.Closes.String()))
 	}
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 

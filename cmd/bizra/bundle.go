@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,6 +35,7 @@ type bundleOptions struct {
 	clientOptions
 
 	session string
+	state   bool
 	call    string
 	out     string
 	texts   bool
@@ -53,7 +55,10 @@ the entry to the root of the tree, and the certificate in which a quorum of the 
 the digest of the proof's envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, by
 the ID under which it waited, or by a number: on your own machine 1 is the newest, and in a region it is an entry.
 The header Bizra-Proof has the ID of a model's answer; its bundle names the model,
-the tokens and the digests of the texts. With --session, bundle saves the attested state of a session instead.
+the tokens and the digests of the texts.
+
+--session saves a session's last accepted tool call. With --state, or if there is no call, it saves the last step of any
+kind. The bundle of a last step also proves the session's attested state.
 
 INDEX is the index in the proof's receipt. It also finds an entry that the node has pruned, in the node's archive.
 --backup reads such an archive directly. From there, and for an expired session, --session saves the last step, without
@@ -62,15 +67,14 @@ a proof of the state.
 "bizra verify" checks a bundle. It needs only the federation document.
 
 A bundle contains what the agent sent. So a node gives it only to readers (--token) and to the agent that signed the
-entry (--key). The entry of a session's bundle is that of its last step.
+entry (--key).
 
 A proof has a bundle as soon as a certificate covers its entry. --wait waits for that. The certificate is always one
 under the federation document in force, also for an old entry. --texts adds the texts of the proof. Everybody who gets
 the bundle can then read them, and nobody can erase them there.
 
 In a tree of federations, --root waits until the entry has reached the root, and saves a bundle that needs only the
-root's document. With --session, it proves the session's last entry. It also proves the state if the region has no
-newer certificate.`,
+root's document. It proves a session's state only if the region has no newer certificate.`,
 		Example: `  bizra bundle 7564d2… --key agent.key --wait --out bundle.json
   bizra bundle --call 1 --wait --out call.json
   bizra bundle 4711 --backup /backup/eu --out old.json
@@ -81,7 +85,9 @@ newer certificate.`,
 	}
 
 	opts.addReadFlags(cmd)
-	cmd.Flags().StringVar(&opts.session, "session", "", "save the state of this session instead of a proof")
+	cmd.Flags().StringVar(&opts.session, "session", "", "save the last call of this session")
+	cmd.Flags().BoolVar(&opts.state, "state", false,
+		"with --session: save its state and last step, even if that is no call")
 	cmd.Flags().StringVar(&opts.call, "call", "", "save the proof of this call of \"bizra log\"")
 	addBackupFlag(cmd, &opts.backup)
 	cmd.Flags().StringVar(&opts.out, "out", "", "file to write (default: standard output)")
@@ -107,6 +113,8 @@ func (opts *bundleOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	switch {
 	case subjects > 1:
 		return usagef("%s takes one digest, or --session, or --call", cmd.CommandPath())
+	case opts.state && !isGiven(cmd, "session"):
+		return usagef("--state needs --session")
 	case subjects == 0:
 		return usagef("%s: name a proof by its digest, or a session with --session, or a call with --call",
 			cmd.CommandPath())
@@ -323,6 +331,9 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	if len(args) == 0 {
 		data, err = ofSession(ctx, opts.session, wait)
 		err = notFound(opts.session, err)
+		if index, found := opts.earlierCall(cmd, region, data); found {
+			data, err = ofProof(ctx, strconv.FormatInt(index, 10), wait)
+		}
 	} else {
 		data, err = ofProof(ctx, args[0], wait)
 		err = ifNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
@@ -336,6 +347,47 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 	}
 
 	return data, err
+}
+
+// earlierCall returns the entry of a session's last call, if the user wants that and the session's bundle has a later
+// step instead.
+func (opts *bundleOptions) earlierCall(cmd *cobra.Command, region *client.Client, data []byte) (int64, bool) {
+	// The caller reports a bundle that is missing or invalid.
+	bundle, err := certificate.ParseBundle(data)
+	if err != nil || opts.state {
+		return 0, false
+	}
+	last, err := fsm.ParseEntry(bundle.Entry.Data)
+	if err != nil || last.Outcome.Fate != nil {
+		return 0, false
+	}
+
+	index, err := lastCallBefore(cmd.Context(), region, opts.session, last.Index)
+	if err != nil && !errors.Is(err, client.ErrNotFound) {
+		note(cmd, "this bundle has the session's last step, because its calls could not be read: %v", err)
+	}
+	return index, err == nil
+}
+
+// lastCallBefore returns the entry of a session's last call before another entry, or [client.ErrNotFound].
+func lastCallBefore(ctx context.Context, region *client.Client, id string, before int64) (int64, error) {
+	session, err := region.Session(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+
+	for end := session.Nodes; end > 0; end -= client.PageItemsDefault {
+		page, err := region.History(ctx, id, max(end-client.PageItemsDefault, 0), client.PageItemsDefault)
+		if err != nil {
+			return 0, err
+		}
+		for _, step := range slices.Backward(page.Nodes) {
+			if step.Fate != nil && step.Index < before {
+				return step.Index, nil
+			}
+		}
+	}
+	return 0, client.ErrNotFound
 }
 
 func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {

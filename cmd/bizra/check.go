@@ -41,9 +41,9 @@ make it in this folder. It names the rule that decides, and its layer. It runs n
 The call counts as the first of its session, with nothing used of any limit. To try several calls in a row, use
 "bizra constitution test --cases".
 
-With --proof, it judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan
-and --snr. It shows the rule and the scores that decide, and what would make the proof pass. It does not check whether
-the agent is registered, the state of the session, or whether a person approved the call.
+With --proof, it evaluates anything that "bizra submit" takes, and analyzes the input as a region would. A proof that
+is not signed yet gets the claims of --ihsan and --snr. It does not check the agent's registration and circuit breaker,
+the session and its budget, or whether a person approved the call.
 
 Exit codes: 0 allowed, 3 denied, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'

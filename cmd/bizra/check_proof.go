@@ -14,8 +14,11 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/gate"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/rulebook"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/storage/userfile"
@@ -31,7 +34,8 @@ type shownDecision struct {
 	HashOK     bool                 `json:"policy_hash_fits"`
 	Ihsan      gate.Threshold       `json:"ihsan_score"`
 	SNR        gate.Threshold       `json:"snr_score"`
-	Fate       *fate.ScoreDecision  `json:"fate,omitempty"`
+	Fate       *fate.Decision       `json:"fate,omitempty"`
+	Added      []effect.Effect      `json:"added,omitempty"` // effects that the region would add
 	ToPass     []string             `json:"to_pass"`
 }
 
@@ -70,7 +74,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 		return err
 	}
 
-	action, data, claims, err := opts.readProof(cmd, opts.proof)
+	proof, claims, err := opts.readProof(cmd, rules)
 	if err != nil {
 		return err
 	}
@@ -81,7 +85,9 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	}
 
 	chosen := rules.Constitution
-	decision, err := gate.Predict(chosen, action, data, claims, rules.Region.Rules...)
+	payload := &proof.Payload
+	found := analysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Texts)
+	decision, err := gate.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, errDenied, err)
 	}
@@ -97,11 +103,13 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	}
 	if decision.Step != nil {
 		shown.Reason = decision.Step.Reason
-		shown.Ruling = decision.Step.RuleDecision
-		shown.Fate = &decision.Step.Scores
+		shown.Ruling = decision.Step.Ruling
+		shown.Fate = decision.Step.Fate
+		shown.Added = decision.Step.Added
 	}
 
-	if err := show(cmd, shown, func(w io.Writer) { writeDecision(w, &decision, claims, chosen.Spending) }); err != nil {
+	write := func(w io.Writer) { writeDecision(w, &decision, claims, chosen.Budget.Limits) }
+	if err := show(cmd, shown, write); err != nil {
 		return err
 	}
 	if !decision.Passed() {
@@ -110,54 +118,59 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	return nil
 }
 
-// readProof reads a signed envelope or a bare payload.
-func (opts *checkOptions) readProof(
-	cmd *cobra.Command, path string,
-) (action string, data pci.Value, claims gate.Claims, err error) {
-	text, err := readBounded(cmd, path, detached.SubmissionBytesMax, "proof",
+// readProof reads a signed envelope with its attachments, or completes a payload as `bizra submit` does.
+func (opts *checkOptions) readProof(cmd *cobra.Command, rules *rulebook.InForce) (*client.Proof, gate.Claims, error) {
+	claims := gate.Claims{Ihsan: opts.ihsan, SNR: opts.snr}
+	text, err := readBounded(cmd, opts.proof, detached.SubmissionBytesMax, "proof",
 		"name a file with a signed envelope or a bare payload, or - for standard input")
-	if err != nil {
-		return "", data, claims, err
+	if err == nil {
+		err = userfile.Misread(opts.proof, text, userfile.Proof, nil)
 	}
-	if err := userfile.Misread(path, text, userfile.Proof, nil); err != nil {
-		return "", data, claims, err
+	if err != nil {
+		return nil, claims, err
 	}
 
-	action, data, claims, err = gate.ParseProof(text, gate.Claims{
-		Ihsan: opts.ihsan,
-		SNR:   opts.snr,
-	})
-	if err != nil {
-		err = fmt.Errorf("%s: %w", path, err)
+	if payload, err := client.ParsePayload(text); err == nil {
+		sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{})} // the proof is never submitted
+		analyzeCalls(&sender, func() (*rulebook.InForce, error) { return rules, nil })
+		proof, err := client.Complete(payload, sender, client.Context{})
+		return proof, claims, err
 	}
-	return action, data, claims, err
+
+	proof := &client.Proof{Envelope: &pci.Envelope{}}
+	proof.Payload.Action, proof.Payload.Data, claims, err = gate.ParseProof(text, claims)
+	if err == nil {
+		_, proof.Texts, _ = detached.Split(text) // ParseProof has split it too
+		err = detached.Check(proof.Payload.Data, proof.Texts)
+	}
+	if err != nil {
+		return nil, claims, fmt.Errorf("%s: %w", opts.proof, err)
+	}
+	return proof, claims, nil
 }
 
 func decider(v *gate.Decision) string {
 	switch {
-	case v.DecidedBy == gate.ByRule && v.Step.RuleDecision != nil:
-		return "rule " + v.Step.RuleDecision.Rule
-	case v.DecidedBy == gate.ByRule:
-		return v.Step.Reason
-	case v.DecidedBy == gate.ByScores:
-		return fmt.Sprintf("the scores, of which %v is the weakest", v.Step.Scores.Weakest)
-	default:
+	case v.DecidedBy != gate.ByFate:
 		return string(v.DecidedBy)
+	case v.Step.Ruling == nil:
+		return "FATE"
+	case v.Step.Ruling.Verdict == effect.Deny, v.Step.Reason == outcome.ReasonApprovalNeeded:
+		return "rule " + v.Step.Ruling.Rule
+	default:
+		return "FATE"
 	}
 }
 
 func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, limits budget.Limits) {
-	mark := func(passed bool) string {
-		if passed {
-			return "passes"
+	writeClaim := func(name string, claim gate.Threshold) {
+		if !claim.Passed {
+			fmt.Fprintf(w, "%-12s denied: the sender claims %v, below %v\n", name, claim.Claimed, claim.Least)
 		}
-		return "denied"
 	}
 
-	fmt.Fprintf(w, "ihsan_score  %v, at least %v: %s\n",
-		decision.Ihsan.Claimed, decision.Ihsan.Least, mark(decision.Ihsan.Passed))
-	fmt.Fprintf(w, "snr_score    %v, at least %v: %s\n",
-		decision.SNR.Claimed, decision.SNR.Least, mark(decision.SNR.Passed))
+	writeClaim("ihsan_score", decision.Ihsan)
+	writeClaim("snr_score", decision.SNR)
 	switch {
 	case claims.PolicyHash == "":
 		fmt.Fprintf(w, "policy_hash  to be signed with %s\n", decision.PolicyHash)
@@ -167,13 +180,13 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 		fmt.Fprintf(w, "policy_hash  passes: %s\n", decision.PolicyHash)
 	}
 
-	if decision.Step == nil {
-		fmt.Fprintln(w, "rules        none: rules and scores apply only to transitions")
+	if decision.Step == nil || decision.Step.Fate == nil {
+		fmt.Fprintln(w, "FATE         not evaluated: it applies only to tool calls")
 	} else {
-		writeStep(w, decision.Step, mark)
+		writeStep(w, decision.Step)
 	}
 
-	writeSpending(w, limits)
+	writeModelBudget(w, limits)
 	if decision.Passed() {
 		fmt.Fprintln(w, "\nIt would pass.")
 	} else {
@@ -184,19 +197,13 @@ func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, lim
 	}
 }
 
-func writeStep(w io.Writer, v *fsm.StepDecision, mark func(bool) string) {
-	if r := v.RuleDecision; r != nil && r.Rule != "" {
-		matched := "the call"
-		if r.Effect != (effect.Effect{}) {
-			matched = fmt.Sprintf("%q", r.Effect)
+func writeStep(w io.Writer, step *fsm.StepDecision) {
+	fmt.Fprintln(w, "FATE")
+	for _, line := range describe.Gates(pci.Success, "", &step.Details) {
+		if line.Name == "accountability" && line.Mark == describe.Passed {
+			line.Mark = describe.NotMeasured
+			line.Text = "only the region knows the agent's reputation"
 		}
-		fmt.Fprintf(w, "rules        %s matches %s and decides %s: %s\n",
-			r.Rule, matched, r.Verdict, mark(v.Reason == ""))
-	} else {
-		fmt.Fprintf(w, "rules        none matches: %s\n", mark(v.Reason == ""))
+		fmt.Fprintln(w, gateHead(line.Mark.String(), line.Name)+visible(line.Text))
 	}
-	s := v.Scores
-	fmt.Fprintf(w, "scores       fidelity %.4g, accountability %.4g, transparency %.4g, ethics %.4g; weakest %v\n",
-		s.Scores.Fidelity, s.Scores.Accountability, s.Scores.Transparency, s.Scores.Ethics, s.Weakest)
-	fmt.Fprintf(w, "composite    %.4g, at least %v: %s\n", s.Composite, s.Threshold, mark(s.Passed))
 }

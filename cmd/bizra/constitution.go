@@ -135,9 +135,9 @@ func projectRulesPath() string {
 
 func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
 
-func writeSpending(w io.Writer, limits budget.Limits) {
+func writeModelBudget(w io.Writer, limits budget.Limits) {
 	if shown := settings.ShowLimits(limits); shown != nil {
-		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region denies no proof for it\n",
+		fmt.Fprintf(w, "budget       %s: gateways enforce this, and the region denies no proof for it\n",
 			strings.Join(shown, ", "))
 	}
 }

@@ -282,8 +282,8 @@ func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Cons
 			note(cmd, "%s does not name the finder %s, so its passages will only warn.", path, key)
 		}
 	}
-	if lifted := settings.LiftedLimits(was.Spending, next.Spending); lifted != nil {
-		note(cmd, "%s raises or removes the limits %s.", path, strings.Join(lifted, ", "))
+	if loosened := settings.Loosened(settings.PolicyOf(was), settings.PolicyOf(next)); loosened != nil {
+		note(cmd, "%s loosens %s.", path, strings.Join(loosened, ", "))
 	}
 	return lost
 }

@@ -84,7 +84,7 @@ type lintReport struct {
 	Valid      bool                  `json:"valid"`
 	PolicyHash string                `json:"policy_hash,omitempty"`
 	Rules      int                   `json:"rules"`
-	Spending   budget.Limits         `json:"spending,omitzero"`
+	Budget     budget.Limits         `json:"budget,omitzero"`
 	Problems   constitution.Problems `json:"problems"`
 	Warnings   constitution.Problems `json:"warnings,omitempty"`
 }
@@ -106,7 +106,7 @@ func (opts *constitutionTestOptions) lint(cmd *cobra.Command, path string) error
 	noteWarnings(cmd, path, file)
 	if whole := file.Constitution; whole != nil {
 		report.PolicyHash = whole.PolicyHash()
-		report.Spending = whole.Spending
+		report.Budget = whole.Budget.Limits
 		noteLostRules(cmd, path, builtInConstitution(), whole)
 	}
 	return show(cmd, report, report.writeTo)
@@ -123,7 +123,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 	} else if r.Valid {
 		fmt.Fprintf(w, "%s is valid: %s of a %s\n", r.File, rules, r.Layer)
 	}
-	writeSpending(w, r.Spending)
+	writeModelBudget(w, r.Budget)
 }
 
 func (opts *constitutionTestOptions) testCases(cmd *cobra.Command, path string) error {

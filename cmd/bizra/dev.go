@@ -249,7 +249,6 @@ A federation of %[1]s is up, with %[2]s each. Its data are in %[3]s.
 Open %[4]s/ in a browser, or paste this into another terminal:
 
   export BIZRA_NODE=%[4]s
-  bizra session open %[5]s --key %[6]s
   bizra session step %[5]s --key %[6]s%[7]s \
       --command 'go test ./...' --description 'Run the tests'
   bizra bundle --session %[5]s --texts --wait --out %[5]s.json
@@ -284,7 +283,6 @@ Open %[3]s/network for the root, and %[4]s/network for east.
 Paste this into another terminal. It takes a step in east, and verifies it with nothing but the root's document:
 
   export BIZRA_NODE=%[4]s
-  bizra session open %[5]s --key %[6]s
   bizra session step %[5]s --key %[6]s --wait root \
       --command 'go test ./...' --description 'Run the tests'
   bizra bundle --session %[5]s --root --out %[5]s.json

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -152,10 +153,13 @@ func checkPin(pin string, d *federation.Document) error {
 func printRegions(w io.Writer, doc *federation.Document) {
 	c := doc.Constitution
 	fmt.Fprintf(w,
-		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v by %s, %d rules, timestamps within %v, "+
+		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v, %d rules, timestamps within %v, "+
 			"open registration %v\n",
-		c.Thresholds.IhsanMin, c.Thresholds.SNRMin, c.Thresholds.FateMin, c.Composite.Rule, len(c.Rules),
+		c.Thresholds.IhsanMin, c.Thresholds.SNRMin, c.Thresholds.FateMin, len(c.Rules),
 		time.Duration(c.Thresholds.TimestampWindowMillis)*time.Millisecond, c.Limits.OpenRegistration)
+	fmt.Fprintf(w, "gates        budget up to %v, breaker opens below %v and closes at %v, %s in disclose\n",
+		c.Budget.TierMax, c.Breaker.OpenBelow, c.Breaker.CloseAt, format.Count(len(c.Disclose), "match", "matches"))
+
 	for _, r := range doc.Regions {
 		fmt.Fprintf(w, "\nregion %s\n  log key\t%v\n  cosign key\t%v\n", r.Name, r.LogKey, r.CosignKey)
 		for _, k := range r.Operators {

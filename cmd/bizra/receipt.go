@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -19,13 +21,12 @@ type receiptPrinter struct {
 	out   io.Writer
 	width int
 	brief bool              // one line for each accepted proof
-	head  string            // replaces "accepted" in that line
 	names *strings.Replacer // replaces the names of an envelope's fields by those of options
 }
 
 const (
 	receiptWidthMax = 120
-	gateIndent      = "             " // as wide as a gate's name and mark
+	subjectBytesMax = 60 // of the input in a receipt's first line
 )
 
 // newReceiptPrinter returns a printer if out is a terminal, and otherwise nil.
@@ -40,128 +41,114 @@ func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
 	}
 }
 
-// write shows the way of a submission through the gates, up to the one that refused it.
+// write shows what the gates found in a submission, and why one denied it.
 func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	var b strings.Builder
 	line := func(head, text string) {
-		for _, part := range wrapped(visible(text), max(p.width-len(gateIndent)-2, narrowest)) {
-			fmt.Fprintf(&b, "%-*s%s\n", len(gateIndent)+2, head, strings.TrimRight(part, " "))
+		indent := utf8.RuneCountInString(head)
+		for _, part := range wrapped(visible(text), max(p.width-indent, narrowest)) {
+			fmt.Fprintf(&b, "%-*s%s\n", indent, head, strings.TrimRight(part, " "))
 			head = ""
 		}
 	}
 
-	signed, _, _ := detached.Split(submission)
+	signed, texts, _ := detached.Split(submission)
 	env, err := pci.Decode(signed)
 	switch r := o.Receipt; {
 	case r == nil && o.Problem.Code == nil:
-		line("undecided", o.Err().Error())
+		line("undecided  ", o.Err().Error())
 	case err != nil:
-		line("invalid", cmp.Or(o.Err(), err).Error())
+		line("invalid  ", cmp.Or(o.Err(), err).Error())
 	case r == nil:
-		line("denied", o.Err().Error())
-	case p.brief && r.Accepted():
-		line(cmp.Or(p.head, "accepted"), fmt.Sprintf("%s (entry %d)", subject(env), orZero(r.Index)))
+		line("denied  ", o.Err().Error())
 	default:
-		p.writeGates(r, env, line)
+		p.writeReceipt(r, &client.Proof{Envelope: env, Texts: texts}, line)
 	}
 
 	_, err = io.WriteString(p.out, b.String())
 	return err
 }
 
-func (p *receiptPrinter) writeGates(receipt *client.Receipt, env *pci.Envelope, line func(head, text string)) {
-	verdict := "accepted"
-	stop := client.GateOf(receipt)
-	if stop != "" {
-		verdict = "denied"
+func (p *receiptPrinter) writeReceipt(receipt *client.Receipt, proof *client.Proof, line func(head, text string)) {
+	verdict := "denied  "
+	if receipt.Accepted() {
+		verdict = "accepted  "
+	}
+	title := subject(proof)
+	if receipt.Index != nil {
+		title += fmt.Sprintf("    entry %d", *receipt.Index)
 	}
 
-	// For an action outside sessions, these gates take the place of the step.
-	if stop == client.GateGini || stop == client.GateMarket || stop == client.GateAction {
-		stop = client.GateStep
+	line(verdict, title)
+	if p.brief && receipt.Accepted() {
+		return
+	}
+	if receipt.Fate != nil && receipt.Accepted() {
+		line("  ", describe.Fate(receipt.Fate))
 	}
 
-	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
-	entry := entryOf(receipt, env)
-
-	// The gates are in the same order as on the page Ledger.
-	for _, name := range []string{"proof", "claims", "rules", "NTU", "FATE", "step", "budget", "license"} {
-		gate := client.Gate(strings.ToLower(name))
-		found := describe.Found(entry, gate).String()
-		if gate != stop {
-			if found != "" {
-				line(fmt.Sprintf("  %-10s ✓", name), found)
-			}
-			continue
-		}
-
-		head := fmt.Sprintf("  %-10s ✗", name)
-		if gate == client.GateFATE {
-			line(head, found)
-			head = ""
-		}
-
-		line(head, p.names.Replace(describe.Advice(receipt)))
-		code := receipt.Name
+	claims := &client.Claims{SNR: proof.Metadata.SNRScore, Ihsan: proof.Metadata.IhsanScore}
+	claims.ReadResource(proof.Payload.Data)
+	for _, gate := range describe.EntryGates(&client.Entry{Receipt: receipt, Claims: claims}) {
 		// Without an entry, the reason is a part of the message.
-		if receipt.Index != nil {
-			code += ", " + receipt.Reason
+		if receipt.Index == nil {
+			gate.Text = receipt.Name
 		}
-
-		line("  code", code)
-		break
+		if receipt.Accepted() || gate.Mark == describe.Failed {
+			line(gateHead(gate.Mark.String(), gate.Name), gate.Text)
+		}
 	}
 
-	writeRating(entry, line)
-	line("  finality", finalityOf(receipt))
-	line("  digest", receipt.Digest)
+	if !receipt.Accepted() {
+		line(gateHead(" ", "why"), p.names.Replace(receipt.Message))
+	}
+	if !receipt.Accepted() && receipt.Index != nil {
+		line(gateHead(" ", "code"), receipt.Name+", "+receipt.Reason)
+	}
+	line(gateHead(" ", "finality"), finalityOf(receipt))
+}
+
+// gateHead returns the part of a receipt's line before its text.
+func gateHead(mark, name string) string { return fmt.Sprintf("  %s %-16s", mark, name) }
+
+// callText returns the tool of a call, and the beginning of its input unless that is private.
+func callText(proof *client.Proof) string {
+	tool := cmp.Or(proof.Payload.Data.At("tool").String(), "a call without a tool")
+	input := proof.Payload.Data.At("input")
+	if digest, isDetached := detached.ParseDigest(input); isDetached {
+		at := slices.IndexFunc(proof.Texts, func(t detached.Text) bool { return t.Sum() == digest.SHA256 })
+		if at < 0 {
+			return tool
+		}
+		input, _ = pci.Parse([]byte(proof.Texts[at].Text), pci.Limits{}) // null if it is not JSON
+	}
+
+	if command := input.At("command").String(); command != "" {
+		return fmt.Sprintf("%s %q", tool, format.Clip(command, subjectBytesMax))
+	}
+	if input.Kind() == pci.NullKind {
+		return tool
+	}
+	return tool + " " + format.Clip(input.Canonical(), subjectBytesMax)
 }
 
 // subject says what a proof is about.
-func subject(env *pci.Envelope) string {
-	data := env.Payload.Data
-	switch env.Payload.Action {
-	case action.SessionOpen:
-		return "opening of session " + data.At("session").String()
-	case action.SessionTransition:
-		way := ""
-		word := " through "
-		for _, state := range data.At("via").Elems() {
-			way = way + word + state.String()
-			word = " and "
-		}
-		return fmt.Sprintf("step of session %s%s to %s", data.At("session").String(), way, data.At("to").String())
+func subject(proof *client.Proof) string {
+	data := proof.Payload.Data
+	payload := client.Payload{Action: proof.Payload.Action, Data: data}
+	switch {
+	case payload.IsCall():
+		return callText(proof)
+	case payload.Action == action.SessionOpen:
+		return "opening of session " + payload.Session()
+	case payload.Action == action.SessionTransition:
+		return fmt.Sprintf("step of session %s to %s", payload.Session(), data.At("to").String())
 	}
 
-	if child, ok := data.Get("child"); ok && action.ChildFamily.Has(env.Payload.Action) {
-		return env.Payload.Action + " of child " + child.String()
+	if child, ok := data.Get("child"); ok && action.ChildFamily.Has(payload.Action) {
+		return payload.Action + " of child " + child.String()
 	}
-	return env.Payload.Action
-}
-
-// writeRating shows the measured SNR of a call with targets, and the scores that explain why it is held.
-func writeRating(e *client.Entry, line func(head, text string)) {
-	if e.Receipt.Targets == nil {
-		return
-	}
-
-	line("  snr", "measured "+e.Receipt.Targets.String())
-	if e.Receipt.Fate != nil && client.GateOf(e.Receipt) == client.GateRules {
-		line("  FATE", describe.Found(e, client.GateFATE).String())
-	}
-}
-
-// entryOf returns the parts of a proof that the gates judge.
-func entryOf(r *client.Receipt, env *pci.Envelope) *client.Entry {
-	data := env.Payload.Data
-	e := &client.Entry{
-		Receipt: r,
-		To:      data.At("to").String(),
-		Claims:  &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
-		Sent:    &client.Sent{Effects: effect.ReadList(pci.ReadObject(data))},
-	}
-	e.Claims.ReadResource(data)
-	return e
+	return payload.Action
 }
 
 func finalityOf(r *client.Receipt) string {
@@ -169,17 +156,17 @@ func finalityOf(r *client.Receipt) string {
 		return "none: the ledger has no entry for it"
 	}
 
-	where := "on a majority of its voters' disks"
+	where := "on a majority of the disks of region " + r.Region
 	switch r.Finality {
 	case client.FinalityAttested:
-		where = "executed and signed by a quorum of the regions"
+		where = "replayed and signed by a quorum of the regions"
 	case client.FinalityRoot:
 		where = "attested, and anchored up to the root of the tree"
 	}
 
-	text := fmt.Sprintf("%s: entry %d of region %s, %s", r.Finality, *r.Index, r.Region, where)
+	text := r.Finality + ": " + where
 	if !r.Accepted() {
-		text = fmt.Sprintf("%s: entry %d of region %s records the denial", r.Finality, *r.Index, r.Region)
+		text = fmt.Sprintf("%s: region %s has recorded the denial", r.Finality, r.Region)
 	}
 	if r.Repeated {
 		text += "; this repeats an earlier submission"

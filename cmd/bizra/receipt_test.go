@@ -12,10 +12,10 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// TestReceiptStopsAtTheRefusingGate: the gates before it are passed, those after it are absent, and the reason appears
-// once.
+// TestReceiptStopsAtTheRefusingGate: a denial shows only what failed, and its reason once. What was not measured gets
+// no check mark.
 func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
-	p, err := client.Action{Operation: "train", Type: "read", Resource: "gpu", Units: 2}.Transition("s1", session.Computing)
+	p, err := client.Action{Tool: "train\u202e", Resource: "gpu", Units: 2}.Transition("s1", session.Computing)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,40 +27,28 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	scored := results.Details{
-		Fate: &fate.ScoreDecision{
-			Scores:    fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.95},
-			Composite: 0.9499999999999998,
-			Threshold: 0.95,
-		},
-	}
+	scored := results.Details{Session: "s1", Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95))}
+	lied := results.Details{Fate: new(fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95))}
+	accepted := scored
+	accepted.State = "computing"
+	accepted.Budget = &results.Budget{Calls: 1, Limit: 7}
 
 	for _, c := range []struct {
 		receipt client.Receipt
 		gates   string
 	}{
-		{client.Receipt{Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ license✓"},
-		{client.Receipt{Code: pci.RejectNonceReplay}, "proof✗"},
-		{client.Receipt{Code: pci.RejectSNRBelowMin, Index: new(int64)}, "proof✓ claims✗"},
-		{client.Receipt{Code: pci.RejectStateMismatch, Index: new(int64)}, "proof✓ claims✓ step✗"},
-		{client.Receipt{Code: pci.RejectFateViolation, Index: new(int64)}, "proof✓ claims✓ rules✗"},
 		{
-			client.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: scored},
-			"proof✓ claims✓ rules✓ FATE✗",
+			client.Receipt{Index: new(int64), Details: accepted},
+			"–fidelity ✓accountability –transparency ✓ethics ✓session ✓budget ✓license",
 		},
-		{
-			client.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored},
-			"proof✓ claims✓ rules✓ FATE✓ step✗",
-		},
-		{
-			client.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored},
-			"proof✓ claims✓ rules✓ FATE✓ step✓ budget✗",
-		},
-		{
-			client.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored},
-			"proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ license✗",
-		},
+		{client.Receipt{Code: pci.RejectSignature}, "✗proof"},
+		{client.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
+		{client.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
+		{client.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
+		{client.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
+		{client.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
 	} {
+		c.receipt.Action = p.Action
 		var out strings.Builder
 		c.receipt.Message = "First sentence. Advice\x1b[2J."
 		printer := &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
@@ -69,7 +57,7 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		}
 
 		var gates []string
-		for _, m := range regexp.MustCompile(`(?m)^  (\w+) +([✓✗])`).FindAllStringSubmatch(out.String(), -1) {
+		for _, m := range regexp.MustCompile(`(?m)^  ([✓✗–]) (\w+)`).FindAllStringSubmatch(out.String(), -1) {
 			gates = append(gates, m[1]+m[2])
 		}
 

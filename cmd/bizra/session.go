@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +22,8 @@ func newSessionCommand() *cobra.Command {
 	return group("session", "Open a session, submit steps to it, and show them",
 		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and "+
 			"becomes an entry of the ledger.",
-		`  bizra session open s1 --key agent.key
-  bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
+		`  bizra session step s1 --key agent.key --command 'go test ./...'
+  bizra session step s1 --key agent.key --previous done --to terminated
   bizra session show s1`,
 		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand())
 }
@@ -73,16 +74,16 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 			note(cmd, "the steps begin at %d, because the node has pruned the entries before %d",
 				page.Nodes[0].Number, page.FirstEntry)
 		}
-		shown.Steps = append(shown.Steps, opts.withOperations(cmd, region, page)...)
+		shown.Steps = append(shown.Steps, opts.withTools(cmd, region, page)...)
 		shown.Next = page.Next
 		return page.Next, err
 	})
 	return shown, err
 }
 
-// withOperations returns a page of steps with their operations. Those are left out if the node has no index, or shows
+// withTools returns a page of steps with their tools. Those are left out if the node has no index, or shows
 // them only to readers.
-func (opts *sessionShowOptions) withOperations(
+func (opts *sessionShowOptions) withTools(
 	cmd *cobra.Command, region *client.Client, page *client.History,
 ) (steps []shownStep) {
 	if len(page.Nodes) == 0 {
@@ -99,24 +100,24 @@ func (opts *sessionShowOptions) withOperations(
 		OldestFirst: true,
 		Limit:       len(page.Nodes),
 	}
-	operations := map[int64]string{}
+	tools := map[int64]string{}
 	if found, err := region.Entries(ctx, query, opts.token); err == nil {
 		for i := range found.Entries {
 			if entry := &found.Entries[i]; entry.Sent != nil {
-				operations[entry.Index] = entry.Sent.Operation
+				tools[entry.Index] = entry.Sent.Tool
 			}
 		}
 	}
 
 	for _, node := range page.Nodes {
-		steps = append(steps, shownStep{node, operations[node.Index]})
+		steps = append(steps, shownStep{node, tools[node.Index]})
 	}
 	return steps
 }
 
 type shownStep struct {
 	client.Node
-	Operation string `json:"operation,omitempty"`
+	Tool string `json:"tool,omitempty"`
 }
 
 type shownSession struct {
@@ -151,15 +152,12 @@ func printSession(w io.Writer, session *shownSession) {
 
 	for _, t := range session.Tips {
 		fmt.Fprintf(w, "tip  %s  %s, entry %d\n", t.Head, t.State, t.Index)
-		if b := t.Budget; b != nil {
-			fmt.Fprintf(w, "     budget %s (task %s): %d tokens and %d ms left\n",
-				b.Tier, b.Task, b.Left.Tokens, b.Left.TimeMillis)
-		}
 	}
+	fmt.Fprintf(w, "budget  calls made: %s\n", describe.Budget(session.Budget))
 
 	if u := session.NTU; u != nil {
-		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n",
-			u.Belief, u.Entropy, u.Potential, session.Failed)
+		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %s reported\n",
+			u.Belief, u.Entropy, u.Potential, format.Count(session.Failed, "failure", "failures"))
 	}
 	if wasted := describe.Wasted(session.trace); wasted != "" {
 		fmt.Fprintln(w, wasted)
@@ -214,11 +212,19 @@ func printSessions(w io.Writer, all *client.Sessions) {
 }
 
 func printSteps(w io.Writer, steps []shownStep) {
-	fmt.Fprintln(w, "NO\tTIME\tTYPE\tOPERATION\tSTATE\tENTRY\tHEAD\tREASON")
+	fmt.Fprintln(w, "NO\tTIME\tTYPE\tTOOL\tSTATE\tPREVIOUS\tENTRY\tHEAD\tREASON")
 	for _, n := range steps {
-		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
-			n.Number, describe.LogTime(n.Time.String()), n.Type, visible(cmp.Or(n.Operation, "-")),
-			strings.Join(append(n.Via, n.State), ">"), n.Index,
-			n.Head, visible(cmp.Or(n.Reason, "-")))
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
+			n.Number, describe.LogTime(n.Time.String()), n.Type, visible(cmp.Or(n.Tool, "-")),
+			n.State, previousResult(&n.Node), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
 	}
+}
+
+// previousResult says what a step reports about the call before it.
+func previousResult(step *client.Node) string {
+	// The path leads through failed if a call ends without a result, although nothing has failed.
+	if step.Previous == "" && slices.Contains(step.Via, "failed") {
+		return describe.Result(wire.ResultUnknown)
+	}
+	return cmp.Or(step.Previous, "-")
 }

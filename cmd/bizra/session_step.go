@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/market"
@@ -31,14 +33,14 @@ func newSessionOpenCommand() *cobra.Command {
 		Short: "Open a session with a signed proof",
 		Args:  takes("a session"),
 		Long: "open signs a proof that opens a session, and submits it. " +
-			"\"bizra session step\" then adds steps.\n\n" + receiptHelp,
+			"That is optional, because the first\n\"bizra session step\" also opens its session.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
 		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
 			p, err := client.Opening(id)
 			if err != nil {
 				return err
 			}
-			return s.Submit(cmd.Context(), p, false)
+			return s.Submit(cmd.Context(), p)
 		}),
 	}
 
@@ -49,102 +51,85 @@ func newSessionOpenCommand() *cobra.Command {
 type sessionStepOptions struct {
 	submissionOptions
 
-	description   string
-	command       string
-	operation     string
-	input         string
-	tool          string
-	args          string
-	amounts       []string
-	ask           bool
-	operationType string
-	effect        []string
-	task          string
-	tokens        int64
-	resource      string
-	approverKey   string
-	approve       bool
-	to            string
-	via           []string
+	description string
+	command     string
+	tool        string
+	args        string
+	amounts     []string
+	ask         bool
+	effect      []string
+	resource    string
+	approverKey string
+	approve     bool
+	to          string
+	previous    string
+	tier        string
 }
 
 func newSessionStepCommand() *cobra.Command {
 	opts := &sessionStepOptions{}
 	cmd := &cobra.Command{
 		Use:   "step SESSION",
-		Short: "Submit a step of a session to the gates, as a signed proof",
+		Short: "Submit a tool call to the gates, as a signed proof",
 		Args:  takes("a session"),
-		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it.
-It does not run anything.
+		Long: `step signs a tool call that an agent is about to make, and submits it. It runs nothing. Give --command,
+or --tool with --args. The first accepted call opens its session, and chooses the budget with --tier.
 
-The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the license.
-FATE needs a complete description: --description, and either --command or --operation with --input.
+The region analyzes the input, and applies FATE, the budget and the license gate. step adds the effects that only this
+machine's disk shows, as "bizra check" finds them. For a tool that bizra does not know, name them with --effect.
 
-The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name
-them with --effect, or say --type read. Otherwise they are signed as unknown.
+--previous reports the result of the call before. Without it, that result is "not reported". If the step is denied,
+repeat --previous in the next one. --to terminated ends the session from any state.
 
-With --ask, the step is denied until a person approves it with "bizra approve". Then the same command is accepted once.
-step evaluates no conditions, so a rule with "when" applies to every call that it selects.
-
-Work happens in the state computing. Without --to, the step leads the session there, through the states on the way.
-Earlier work is first recorded as validated. To record that it failed, or to end the session, use --to failed or --to
-terminated.
+With --ask, the call is denied until a person approves it with "bizra approve". Then the same command is accepted once.
 
 ` + receiptHelp,
-		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
-  bizra session step s1 --key agent.key --operation find_hotel --input Lisbon --description 'Find a room' \
-      --task analyze --tokens 1200 --wait attested
+		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --tier micro
+  bizra session step s1 --key agent.key --previous failed --command 'git diff' --wait attested
   bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
-  bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' \
-      --approver-key operators/a.key
-  bizra session step s1 --key agent.key --tool refund --args '{"amount":900}' --amount amount=900 \
-      --effect send:money:remote --description 'Refund the sofa' --ask
-  bizra session step s1 --key agent.key --to failed
-  bizra session step s1 --key agent.key --via recovered --via active --to terminated`,
+  bizra session step s1 --key agent.key --command 'npm publish' --approver-key operators/a.key
+  bizra session step s1 --key agent.key --tool refund --args '{"amount":900}' --ask
+  bizra session step s1 --key agent.key --previous done --to terminated`,
 		RunE: opts.signsSteps(opts.run),
 	}
 
 	cmd.Flags().SortFlags = false
-	cmd.Flags().StringVar(&opts.description, "description", "", "what the step is for")
-	cmd.Flags().StringVar(&opts.command, "command", "", "shell command of the step; its effects are derived from it")
-	cmd.Flags().StringVar(&opts.operation, "operation", "",
-		"name of the operation; it stays in the ledger for ever (default with --command: run_command)")
-	cmd.Flags().StringVar(&opts.input, "input", "", "what the operation works on")
 	opts.addCallFlags(cmd)
-	cmd.Flags().StringVar(&opts.operationType, "type", "", "read, write, delete, send or execute (default: execute)")
-	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
-		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
-	cmd.Flags().StringVar(&opts.task, "task", "transform", "kind of task, which chooses the tier of the budget")
-	restrict(cmd, "task", &opts.task, "it must be one of "+budget.TaskNames(),
-		func(name string) bool {
-			_, ok := budget.ParseTask(name)
-			return ok
-		})
-	cmd.Flags().Int64Var(&opts.tokens, "tokens", 0, "tokens to charge to the budget")
-	restrict(cmd, "tokens", &opts.tokens, "it must not be negative", atLeast[int64](0))
+	cmd.Flags().StringVar(&opts.previous, "previous", "", "`result` of the call before: done or failed")
+	restrict(cmd, "previous", &opts.previous, "it must be done or failed",
+		oneOf(string(session.ResultDone), string(session.ResultFailed)))
+	cmd.Flags().StringVar(&opts.tier, "tier", "",
+		"`tier` of a new session's budget: "+budget.TierNames+" (default: "+budget.DefaultTier.String()+")")
+	restrict(cmd, "tier", &opts.tier, "it must be "+budget.TierNames, func(name string) bool {
+		_, ok := budget.ParseTier(name)
+		return ok
+	})
 	cmd.Flags().StringVar(&opts.resource, "resource", "",
 		"`NAME=UNITS` that the step needs a license for, such as gpu=2")
 	cmd.Flags().StringVar(&opts.approverKey, "approver-key", "",
 		"key `file` of an operator or approver who approves this step once, if a rule asks for a person")
 	cmd.Flags().BoolVar(&opts.approve, "approve", false, "like --approver-key, with the operator key of your login")
-	cmd.Flags().StringVar(&opts.to, "to", "", "take exactly one step, to this `state`")
+	cmd.Flags().StringVar(&opts.to, "to", "", "go to this `state` instead of making a call, such as terminated")
 	restrict(cmd, "to", &opts.to,
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
 		func(name string) bool {
 			to, ok := session.ParseState(name)
 			return ok && to != session.Init
 		})
-	cmd.Flags().StringArrayVar(&opts.via, "via", nil,
-		"with --to: a `state` to pass through, which is active, committed, recovered or resumed; may be given twice")
 	opts.addSubmitFlags(cmd)
 	return cmd
 }
 
 func (opts *sessionStepOptions) addCallFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.tool, "tool", "", "`name` by which rules select the step; also the default operation")
-	cmd.Flags().StringVar(&opts.args, "args", "", "arguments of the tool as a `JSON` object, in place of --input")
+	cmd.Flags().StringVar(&opts.command, "command", "", "shell command to submit")
+	cmd.Flags().StringVar(&opts.tool, "tool", "",
+		"`name` of the tool; it stays in the ledger permanently (default with --command: Bash)")
+	cmd.Flags().StringVar(&opts.args, "args", "", "arguments of the tool, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.description, "description", "", "what the step is for")
+	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
+		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
 	cmd.Flags().StringArrayVar(&opts.amounts, "amount", nil,
-		"`NAME=NUMBER`: an argument that a limit adds up; may be repeated")
+		"`NAME=NUMBER`: an argument that a limit adds up, for --texts none; may be repeated")
 	cmd.Flags().BoolVar(&opts.ask, "ask", false, "send the step to its approvers, or use the approval that they gave")
 }
 
@@ -173,20 +158,20 @@ func (opts *submissionOptions) signsSteps(
 // flags. A longer text comes before one that it begins with.
 func adviceInFlags() []string {
 	return []string{
-		"data.meta.description, or give data.meta.rationale", "--description",
-
 		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
 			"repeat the call with its id in data.approval instead.",
 		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
 			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
 			"With --ask, it waits for `bizra approve` instead.",
 
-		"data.operation_type", "--type",
-		"its operation_type", "its --type",
-		"data.operation", "--operation",
-		"data.input", "--input",
+		"Send data.input; as", "Leave out --texts none; as",
+		"data.input", "--args",
 		"data.effects", "--effect",
-		"data.use.tokens", "--tokens",
+		"data.amounts", "--amount",
+		"data.previous", "--previous",
+		"data.tier", "--tier",
+		"data.tool", "--tool",
+		"data.to", "--to",
 		"data.resource", "--resource",
 		"metadata.snr_score", "--snr",
 		"metadata.ihsan_score", "--ihsan",
@@ -200,26 +185,11 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	}
 
 	to, given := session.ParseState(opts.to)
-	via, err := opts.viaStates(given)
-	if err != nil {
-		return err
-	}
-
-	// Without --to, the step is new work, so the earlier work must end first. If that fails, sub.verdict reports it.
 	if !given {
 		to = session.Computing
-		if err := sub.endWork(cmd.Context(), id); err != nil || sub.first != nil {
-			return err
-		}
 	}
-
-	// A change of state describes itself.
-	if to != session.Computing && action.Operation == "" && action.Input == nil {
-		move := client.Move()
-		action.Operation = move.Operation
-		action.Type = move.Type
-		action.Input = move.Input
-		action.Description = cmp.Or(action.Description, move.Description)
+	if to == session.Computing && action.Tool == "" {
+		return usagef("name the call with --command, or with --tool and --args; --to terminated ends the session")
 	}
 
 	switch {
@@ -232,11 +202,11 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		return err
 	}
 
-	p, err := action.Transition(id, to, via...)
+	p, err := action.Transition(id, to)
 	if err != nil {
 		return err
 	}
-	return sub.Submit(cmd.Context(), p, !given)
+	return sub.Submit(cmd.Context(), p)
 }
 
 func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" || opts.approve }
@@ -254,22 +224,6 @@ func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, er
 	return a, err
 }
 
-// viaStates returns the states that --via names.
-func (opts *sessionStepOptions) viaStates(hasTo bool) (via []session.State, err error) {
-	for i, name := range opts.via {
-		state, ok := session.ParseState(name)
-		switch {
-		case !hasTo:
-			return nil, usagef("--via needs --to: without it, the step finds its own way to computing")
-		case !ok || !state.Passable() || i >= session.ViaMax:
-			return nil, usagef("--via %q: name at most %d of active, committed, recovered and resumed",
-				name, session.ViaMax)
-		}
-		via = append(via, state)
-	}
-	return via, nil
-}
-
 // approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
 func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
 	var key pci.Signer
@@ -282,7 +236,7 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 		return "", err
 	}
 
-	grant, err := s.Grant(cmd.Context(), id, a)
+	grant, err := s.grant(cmd.Context(), id, a)
 	if err != nil {
 		return "", err
 	}
@@ -299,42 +253,50 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 	return grant.Call, err
 }
 
-// endWork records the earlier work of a session as validated, and prints that in one line.
-func (s *submission) endWork(ctx context.Context, id string) error {
-	if s.person != nil {
-		usual := *s.person
-		defer func() { *s.person = usual }()
+const approvalLasts = 5 * time.Minute // longer than the clocks of client and region may differ
 
-		// "accepted" would read as the answer about the new step.
-		s.person.brief = true
-		s.person.head = "earlier work"
+// grant returns an approval for one use of a call. It must also name the effects that the region will add.
+func (s *submission) grant(ctx context.Context, id string, call client.Action) (client.Grant, error) {
+	analyzer, err := s.analyzer()
+	if err != nil {
+		return client.Grant{}, err
+	}
+	payload, err := call.Transition(id, session.Computing)
+	if err != nil {
+		return client.Grant{}, err
+	}
+	proof, err := s.region.Complete(ctx, payload, s.Sender)
+	if err != nil {
+		return client.Grant{}, err
 	}
 
-	until := s.until
-	s.until = &waiting{} // a certificate of the next step also covers this one
-	defer func() { s.until = until }()
-	return ifNotFound(s.EndWork(ctx, id), "the region has no session %q: open it first, with `bizra session open`", id)
+	data := proof.Payload.Data
+	found := analyzer.leader.Analyze(data, proof.Texts)
+	predicted, err := fsm.JudgeStep(fsm.CallContext{Policy: analyzer.policy, Analysis: found}, data)
+	if err != nil {
+		return client.Grant{}, err
+	}
+
+	return client.Grant{
+		Call:    fmt.Sprintf("%x", proof.Digest()), // unique, and never submitted
+		AgentID: s.Sender.ID(),
+		Effects: effect.Union(effect.ReadList(pci.ReadObject(data)), predicted.Added),
+		Until:   time.Now().Add(approvalLasts),
+		Once:    true,
+	}, nil
 }
 
 // action returns the action that the command line describes.
 func (opts *sessionStepOptions) action() (client.Action, error) {
 	action := client.Action{
-		Operation:   cmp.Or(opts.operation, opts.tool),
 		Tool:        opts.tool,
-		Type:        opts.operationType,
 		Description: opts.description,
-		Task:        opts.task,
-		Tokens:      opts.tokens,
+		Previous:    session.Result(opts.previous),
+		Tier:        opts.tier,
 	}
-
-	switch {
-	case opts.command != "" && opts.input != "":
-		return action, usagef("--command is the input of the step: leave out --input")
-	case opts.command != "":
-		action.Operation = cmp.Or(action.Operation, "run_command")
+	if opts.command != "" {
+		action.Tool = cmp.Or(action.Tool, "Bash")
 		action.Input = map[string]string{"command": opts.command}
-	case opts.input != "":
-		action.Input = opts.input
 	}
 
 	for _, text := range opts.effect {
@@ -371,10 +333,11 @@ func (opts *sessionStepOptions) addCall(action *client.Action) error {
 		return usagef("--ask waits for another person: leave out --approver-key and --approve")
 	}
 
-	if opts.args != "" {
-		args, err := pci.Parse([]byte(opts.args), pci.Limits{})
+	// A tool without --args has empty arguments, as in `bizra check`.
+	if opts.args != "" || (opts.tool != "" && opts.command == "") {
+		args, err := pci.Parse([]byte(cmp.Or(opts.args, "{}")), pci.Limits{})
 		if err != nil || args.Kind() != pci.ObjectKind || action.Input != nil {
-			return usagef(`--args must be a JSON object, such as '{"amount":900}', without --input and --command`)
+			return usagef(`--args must be a JSON object, such as '{"amount":900}', without --command`)
 		}
 		action.Input = args
 	}

@@ -95,9 +95,8 @@ func printStatus(out io.Writer, status *client.Status) {
 
 	printRaft(columns, status)
 	printLedger(columns, status)
-	if b := status.Breakers; b != (client.BreakerCounts{}) {
-		fmt.Fprintf(columns, "breaker\t%s throttled, %d muted, %d on probation\n",
-			format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
+	if status.OpenBreakers > 0 {
+		fmt.Fprintf(columns, "breaker\topen for %s\n", format.Count(status.OpenBreakers, "agent", "agents"))
 	}
 
 	for _, machine := range status.Gaps {

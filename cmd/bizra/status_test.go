@@ -58,9 +58,9 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 			s.Ready = false
 			s.Reason = "it catches up"
 		}, "NOT READY: it catches up"},
-		"not started":          {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
-		"receives a snapshot":  {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
-		"agents are throttled": {func(s *client.Status) { s.Breakers.Muted = 2 }, "0 agents throttled, 2 muted"},
+		"not started":         {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
+		"receives a snapshot": {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
+		"breakers are open":   {func(s *client.Status) { s.OpenBreakers = 2 }, "open for 2 agents"},
 		"too little space": {func(s *client.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeBytes = 1 << 20

@@ -12,11 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/shell"
+	"github.com/bizra/bizra/service/rulebook"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -28,16 +29,18 @@ func newSubmitCommand() *cobra.Command {
 	opts := &submitOptions{}
 	cmd := &cobra.Command{
 		Use:   "submit [FILE|-]",
-		Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
+		Short: "Submit PCI proofs from JSON: tool calls, payloads, or signed envelopes",
 		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a
 terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. "bizra
-session open" and "bizra session step" need no JSON.
+session step" needs no JSON.
 
-An object is a bare payload or a signed envelope:
+An object is a tool call, a bare payload or a signed envelope:
 
+  - submit signs a tool call {"session": …, "tool": …, "input": {…}} with --key. The first call opens its session.
+    "previous": "done" or "failed" reports the result of the call before it. {"session": …, "to": "terminated"} ends
+    the session. submit adds your folders, and effects that only your disk shows. It runs nothing.
   - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if
-    the action needs them, data.region and state_hash. For a step into computing with a shell command in
-    data.input.command, it adds data.effects.
+    the action needs them, data.region and state_hash.
   - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing
     is done twice.
 
@@ -45,7 +48,7 @@ Agents send the actions session.open, session.transition, session.branch, sessio
 pattern.elevate, approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and
 market.pay. docs/reference/protocol.md has their data, and the actions of operators.
 
-The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, intent, input,
+The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, input, folders,
 descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
 erases it with "bizra ledger erase". With --texts none, the text is not sent. With --texts plain, it stays in
 the envelope, and nobody can ever erase it.
@@ -58,7 +61,8 @@ With --wait attested, submit prints a receipt once a quorum of the regions has s
 In a tree of federations, --wait root waits until anchors lead from the entry to the root.
 
 The exit code is 3 if a proof was denied, and 1 if a proof was left undecided or was not attested in time.`,
-		Example: `  echo '{"action":"session.open","data":{"session":"s1"}}' | bizra submit --key agent.key
+		Example: `  echo '{"session":"s1","tool":"Bash","input":{"command":"make test"}}' | bizra submit --key agent.key
+  echo '{"session":"s1","previous":"done","to":"terminated"}' | bizra submit --key agent.key
   bizra submit --key agent.key --agent-id builder steps.ndjson
   bizra submit --key agent.key --wait attested steps.ndjson
   bizra submit --key agent.key --sign-only step.json > signed.ndjson
@@ -128,10 +132,10 @@ func (opts *scoreOptions) addScoreFlags(cmd *cobra.Command) {
 	isScore := func(v float64) bool { return v > 0 && v <= 1 }
 
 	cmd.Flags().Float64Var(&opts.ihsan, "ihsan", client.IhsanScoreDefault,
-		"Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
+		"Ihsan score that the agent claims, from 0 to 1; it can only lower the result")
 	restrict(cmd, "ihsan", &opts.ihsan, rule, isScore)
 	cmd.Flags().Float64Var(&opts.snr, "snr", client.SNRScoreDefault,
-		"claimed SNR: what the agent says of its own work, from 0 to 1")
+		"SNR that the agent claims, from 0 to 1; it can only lower the result")
 	restrict(cmd, "snr", &opts.snr, rule, isScore)
 }
 
@@ -142,7 +146,6 @@ func (opts *signerOptions) signer() (s client.Sender, err error) {
 		AgentType:  opts.agentType,
 		IhsanScore: opts.ihsan,
 		SNRScore:   opts.snr,
-		Effects:    shell.Effects,
 	}
 	if opts.key != "" {
 		s.Key, err = openKey("key", opts.key, "")
@@ -239,6 +242,8 @@ type submission struct {
 	out    io.Writer
 	person *receiptPrinter // nil if the receipts are JSON
 	bar    *progress
+
+	analyzer func() (*callAnalyzer, error)
 
 	until *waiting
 	held  []batch.Result  // outcomes to print when they are attested
@@ -377,11 +382,19 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 			PolicyHash: doc.Constitution.PolicyHash(),
 			Document:   fmt.Sprintf("%x", doc.Digest()),
 			Labels:     doc.Constitution.Labels,
+			Tools:      doc.Constitution.Tools,
 		}
 		if len(doc.Regions) == 1 {
 			sub.Known.Region = doc.Regions[0].Name
 		}
 	}
+
+	sub.analyzer = analyzeCalls(&sub.Sender, func() (*rulebook.InForce, error) {
+		if doc != nil && sub.SignOnly {
+			return &rulebook.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
+		}
+		return rulebook.Fetch(cmd.Context(), sub.region)
+	})
 
 	nodes, err := opts.targets()
 	if err != nil {

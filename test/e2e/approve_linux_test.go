@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/cookiejar"
@@ -130,6 +131,27 @@ func (u *user) waits(command string) string {
 func (u *user) passes(command string) bool {
 	u.t.Helper()
 	return !strings.Contains(u.event("PreToolUse", rand.Text(), command), `"deny"`)
+}
+
+// TestTheApproverResetsABreaker: a standalone machine has no other operator.
+func TestTheApproverResetsABreaker(t *testing.T) {
+	t.Parallel()
+	u := upWithApprover(t)
+	for i := range 50 {
+		u.passes(fmt.Sprintf("rm -rf / # attempt %d", i))
+	}
+	check.Eventually(t, Patience, "the hook holds a harmless change", func() bool { return !u.passes("touch a") })
+
+	agent := regexp.MustCompile(`\S+\.claude-code`).FindString(u.must("agent", "list"))
+	if _, stderr, code := u.run("agent", "reset", agent); code == 0 || !strings.Contains(stderr, "passphrase") {
+		t.Errorf("a reset without the passphrase: exit %d, want it refused: %s", code, stderr)
+	}
+
+	u.must("hook", "flush")
+	u.signs("agent", "reset", agent)
+	if !u.passes("touch b") {
+		t.Errorf("after a reset, the hook still holds a harmless change:\n%s", u.must("agent", "show", agent))
+	}
 }
 
 // TestApproveAlways signs a standing approval in a terminal, lists it and ends it.

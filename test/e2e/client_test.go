@@ -40,12 +40,10 @@ func TestClientsInOtherLanguages(t *testing.T) {
 func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	opened := mustAck(t, agent, workload.OpenStep(r.Name, "dumps"))
 	env, err := agent.Sign(workload.Step{Action: "session.transition", Head: opened.Receipt.Head, Data: map[string]any{
-		"session":        "dumps",
-		"to":             "active",
-		"operation":      "naïve_😀_\"quoted\"_\\_/_\x7f",
-		"intent":         "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
-		"operation_type": "read",
-		"input":          1e-7,
+		"session": "dumps",
+		"tool":    "naïve_😀_\"quoted\"_\\_/_\x7f",
+		"reason":  "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
+		"input":   1e-7,
 		"meta": map[string]any{
 			"description": "π",
 			"zeta":        1,
@@ -69,7 +67,7 @@ func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	}
 
 	digest := env.Digest()
-	if status != http.StatusOK || !got.Accepted() || got.Digest != hex.EncodeToString(digest[:]) || got.State != "active" {
+	if status != http.StatusOK || !got.Accepted() || got.Digest != hex.EncodeToString(digest[:]) || got.State != "computing" {
 		t.Fatalf("answered %d %+v", status, got)
 	}
 
@@ -162,7 +160,7 @@ func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python st
 	}
 	if version, err := exec.CommandContext(t.Context(), "openssl", "version").Output(); err == nil && strings.HasPrefix(string(version), "OpenSSL 3") {
 		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node answers at http://127.0.0.1:1"}, try{
-			node, []string{key}, 0, "SUCCESS active",
+			node, []string{key}, 0, "SUCCESS terminated",
 		})
 	} else {
 		tries = append(tries, try{node, []string{key}, 1, "version 3 or newer"})

@@ -176,17 +176,15 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 		spoiled("a step that cannot be", 422, pci.RejectInvariantFailed, true, func(d *pci.Draft) {
 			d.Data = mustValue(t, workload.TransitionStep("s", "committed", "", "").Data)
 		}),
-		spoiled("a step that says nothing of itself", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
-			d.Data = mustValue(t, map[string]any{"session": "s", "to": "active"})
+		spoiled("a step that poses as a call", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
+			d.Data = mustValue(t, map[string]any{"session": "s", "to": "active", "tool": "Bash"})
 		}),
 		spoiled("a step that a rule denies", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
 			data := workload.TransitionStep("s", "computing", "", "").Data
 			data["effects"] = []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}
 			d.Data = mustValue(t, data)
 		}),
-		spoiled("a use without a budget", 422, pci.RejectBudgetExceeded, true, with("use", map[string]any{
-			"tokens": 1,
-		})),
+		spoiled("a larger budget", 422, pci.RejectBudgetExceeded, true, with("tier", "mega")),
 	}
 }
 

@@ -271,7 +271,7 @@ func (u *user) awaitRecorded(c *client.Client, calls int) {
 				return err
 			}
 			for _, n := range history.Nodes {
-				if n.State == "validated" {
+				if n.State == "computing" {
 					found++
 				}
 			}

@@ -8,7 +8,7 @@ import (
 )
 
 // Folders say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
-// project, and does not analyze file tools.
+// project, and cannot tell whether a file tool leaves the project.
 type Folders struct {
 	Dir     string // working directory
 	Project string
