@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -58,7 +59,11 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	commit := func(session string) {
 		t.Helper()
 		began := time.Now()
-		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: fsmtest.Key("builder")}); err != nil {
+		recorder, err := c.OpenSession(t.Context(), session, client.Sender{Key: fsmtest.Key("builder")})
+		if err == nil {
+			_, err = recorder.Do(t.Context(), client.Action{Tool: "build"}, func(context.Context) error { return nil })
+		}
+		if err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); check.TooSlow(took, 2*time.Second) {

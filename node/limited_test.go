@@ -64,7 +64,7 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 		t.Errorf("the status has %d open breakers, %v", s.OpenBreakers, err)
 	}
 
-	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice") })
+	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice", now) })
 	if err != nil || record.Refused != attacks || record.Accepted != 1 {
 		t.Errorf("agent %+v, %v", record, err)
 	}

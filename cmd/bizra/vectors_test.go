@@ -172,12 +172,13 @@ rules:
 	})
 	r := testregion.New(f.t, fed, "a")
 	bot := r.Enroll("bot", "shop")
-	terms := []any{"effects", []any{}, "amounts", map[string]any{"amount": 900_000_000}}
+	pays := []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
+	terms := []any{"input", map[string]any{"amount": 900}, "effects", pays, "amounts", map[string]any{"amount": 900_000_000}}
 
 	call, asked := r.Ask(bot, "refund", `{"tool":"refund"}`, terms...)
 	r.Accept(r.Enroll("fay", "fay", "finance").Sign(action.ApprovalGrant, map[string]any{
 		"region": "a", "agent_id": "bot", "call": call, "request": asked.Index,
-		"effects": []any{}, "until": r.Now + 1, "once": true,
+		"effects": pays, "until": r.Now + 1, "once": true,
 	}, ""))
 	ran := r.Call(bot, "refund", append(terms, "approval", call)...)
 
@@ -415,7 +416,7 @@ func (f *forger) adoptedDocuments() {
 	}
 
 	f.add("an adoption with a bad signature", "document", first, f.step(second, firstDocument(first), adoptedBy(second, "a-recovery", adopt, second.Adopts())),
-		`"snr_score":0.95`, `"snr_score":0.96`)
+		`"snr_score":1.0`, `"snr_score":0.96`)
 }
 
 func (f *forger) changedRegions() {

@@ -125,7 +125,7 @@ func (f *forger) forgedAnchors() {
 	text := string(anchor.Entry.Data)
 	line := func(region string) string { return find(`\\u2014 acme/`+region+` [^\\]*\\n`, text) }
 	last, signature := line("c"), " "+strings.Repeat("A", 104)+`\n`
-	f.addTree("an anchor that the forger has signed again", world, under(f.rewrite(world, anchor, acme.Cosign["a"], `"snr_score":0.95`, `"snr_score":0.96`).Entry.Data),
+	f.addTree("an anchor that the forger has signed again", world, under(f.rewrite(world, anchor, acme.Cosign["a"], `"snr_score":1.0`, `"snr_score":0.96`).Entry.Data),
 		"test/a > acme > acme/a", 0, false)
 	for _, c := range [][]string{
 		{"a refused anchor", `"code":0`, `"code":6`},
@@ -168,7 +168,7 @@ func (f *forger) forgedAnchors() {
 	} {
 		f.add(c[0], "anchors", world, under(f.rewrite(world, anchor, acme.Cosign["a"], c[1:]...).Entry.Data))
 	}
-	f.add("an anchor that nobody signed", "anchors", world, under(f.rewrite(world, anchor, nil, `"snr_score":0.95`, `"snr_score":0.96`).Entry.Data))
+	f.add("an anchor that nobody signed", "anchors", world, under(f.rewrite(world, anchor, nil, `"snr_score":1.0`, `"snr_score":0.96`).Entry.Data))
 	r := testregion.New(f.t, world, "a")
 	genesis := r.Bundle(r.Seal(), 0, "").Entry.Data
 	f.add("an entry without a proof as an anchor", "anchors", world, under(bytes.Replace(genesis, []byte(`"index":0`), []byte(`"index":2`), 1)))
