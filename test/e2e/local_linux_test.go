@@ -21,6 +21,7 @@ func TestUpTakesOverLocalMode(t *testing.T) {
 	if screen, code := u.terminal(chooses, "up", "--yes", "--approver"); code != 0 {
 		t.Fatalf("bizra up ends with %d:\n%s", code, screen)
 	}
+	u.wantAttended()
 	u.must("hook", "flush")
 	u.signs("approve", waiting.Approval)
 

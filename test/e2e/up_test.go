@@ -36,6 +36,7 @@ func TestUp(t *testing.T) {
 	clone := u.buildFolder()
 	out := u.must("up", "--yes")
 	want := "service    running; does not start again after a reboot\nguarded    Claude Code, Gemini CLI: every folder of this user\n" +
+		"inputs     sent to the region, erasable: payments and declared dry runs\n" +
 		"approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n"
 	if out != want {
 		t.Errorf("bizra up prints\n%swant\n%s", out, want)
@@ -50,6 +51,7 @@ func TestUp(t *testing.T) {
 	}
 	c := u.client()
 	u.awaitRecorded(c, 1)
+	u.wantAttended()
 
 	// The service decides about calls. bizra-guard does so only if there is no service.
 	judge := filepath.Join(u.home, ".bizra", "bin", "bizra-guard")
@@ -350,4 +352,15 @@ func (u *user) awaitHookAnswer(want string) {
 		}
 		return nil
 	})
+}
+
+// wantAttended checks that `bizra up` has registered the agent CLIs as attended, and has kept no key for that.
+func (u *user) wantAttended() {
+	u.t.Helper()
+	if agents := u.must("agent", "list", "--json"); strings.Count(agents, `"attended":true`) != 3 {
+		u.t.Errorf("the region has the agents %s, want the three CLIs that can ask as attended", agents)
+	}
+	if keys, _ := filepath.Glob(filepath.Join(u.home, ".bizra", "*", "setup.key")); len(keys) > 0 {
+		u.t.Errorf("the operator key is still in %v, want it deleted", keys)
+	}
 }
