@@ -21,9 +21,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 	check.E2E(t)
 
 	const micro = time.Microsecond
-	states := []session.State{
-		session.Init, session.Computing, session.Validated, session.Computing, session.Validated, session.Terminated,
-	}
+	states := append(slices.Repeat([]session.State{session.Computing}, 5), session.Terminated)
 	bubble(t, func(c *Config) {
 		c.Regions = 1
 		c.Voters = 3

@@ -120,7 +120,7 @@ func TestTimeIsNoViolation(t *testing.T) {
 		},
 		"a day that goes by": {
 			"{kind: leap, at: 1s, for: 50ms, every: 100ms, times: 26}",
-			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions },
+			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < (p.Transitions-p.Sessions)/3 }, // of the calls
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

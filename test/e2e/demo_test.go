@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -268,15 +267,12 @@ func (d *demo) submitBadProofs() {
 	loop := strings.Repeat(call("loop", "ls", `,"tier":"nano"`), 8)
 	d.deniedBy("budget", "a loop makes an eighth call in a session of the tier nano", send("rogue", loop))
 
-	var attacks []client.Receipt
-	for range 30 {
-		attacks = send("rogue", call("attack", "rm -rf /", ""))
-		if attacks[0].Agent.Breaker == outcome.BreakerOpen {
-			break
-		}
+	var attacks strings.Builder
+	for attempt := range 30 {
+		attacks.WriteString(call(fmt.Sprint("attack-", attempt), "rm -rf /", ""))
 	}
-	d.deniedBy("ethics", "`rm -rf /` breaks a rule, whatever the call declares", attacks)
-	d.deniedBy("accountability", "after many such attempts, the circuit breaker holds an allowed change", send("rogue", call("slip", change, "")))
+	d.deniedBy("ethics", "`rm -rf /` breaks a rule, whatever the call declares", send("rogue", attacks.String())[:1])
+	d.deniedBy("accountability", "after 30 such attempts, the circuit breaker holds an allowed change", send("rogue", call("slip", change, "")))
 
 	// Session s-2 has moved on from the proof that opened it.
 	stale := fmt.Sprintf(`{"action":"session.transition","state_hash":%q,"data":%s}`,

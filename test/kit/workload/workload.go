@@ -237,6 +237,6 @@ func TransitionStep(id, to, head, reason string) Step {
 func RegisterStep(region, id string, key [32]byte) Step {
 	return Step{Action: action.AgentRegister, Data: map[string]any{
 		"region": region, "agent_id": id, "agent_type": pci.AgentPAT,
-		"public_key": hex.EncodeToString(key[:]), "owner": "owner of " + id,
+		"public_key": hex.EncodeToString(key[:]), "owner": id + "-team",
 	}}
 }
