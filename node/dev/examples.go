@@ -170,7 +170,7 @@ func examples() []example {
 				branch: "flights",
 			},
 			{
-				Action: read("compare_offers", "12 offers", "Compare the offers"),
+				Action: read(effect.ModelTool, "12 offers", "Compare the offers"),
 				took:   1800 * ms,
 				model:  "example-small",
 				tokens: 2400,
@@ -178,7 +178,7 @@ func examples() []example {
 			{merge: "flights"},
 			{price: 19},
 			{
-				Action: read("plan_days", "two days", "Plan the days"),
+				Action: read(effect.ModelTool, "two days", "Plan the days"),
 				took:   1200 * ms,
 				model:  "example-large",
 				tokens: 4000,
@@ -212,7 +212,7 @@ func examples() []example {
 				fails:  "the shop did not answer",
 			},
 			{
-				Action: read("write_report", "2 shops", "Summarize the prices"),
+				Action: read(effect.ModelTool, "2 shops", "Summarize the prices"),
 				took:   500 * ms,
 				model:  "example-small",
 				tokens: 600,

@@ -345,7 +345,8 @@ func TestColumns(t *testing.T) {
 func TestOnlyACallHasAListOfEffects(t *testing.T) {
 	s := newSource(t, oneRegion())
 	agent, at := s.Session("ada", "work")
-	call := fsmtest.Transition(at.Session, "computing", "effects", []any{})
+	call := fsmtest.Transition(at.Session, "computing", "effects", []any{},
+		"tool", "Bash", "input", map[string]any{"command": "true"})
 	s.Submit(agent.Sign("session.transition", call, at.Head))
 	s.certify()
 

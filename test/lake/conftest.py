@@ -154,7 +154,7 @@ def region(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Region]:
         def worked() -> bool:
             region.lake("export", str(folder / "lake"))
             again = "SELECT agent FROM entries GROUP BY agent HAVING count(DISTINCT session) > 1"
-            return len(duck({"'lake/": f"'{folder}/lake/"}).sql(again)) == 4
+            return len(duck({"'lake/": f"'{folder}/lake/"}).sql(again)) == 5
 
         eventually("the example agents have begun their second sessions", worked)
         yield region

@@ -53,19 +53,22 @@ def test_questions(lake: str, spark: Spark) -> None:
         answers.append(duckdb.guide(question))
         assert other.guide(question) == answers[-1], question
     production, spent, denied, afterward, scores = answers
-    assert [row[:2] for row in production] == [("example-builder", "read_logs"), ("example-trainer", "load_orders")]
+    assert [row[:2] for row in production] == [("example-builder", "Bash"), ("example-trainer", "Bash")]
     assert [(owner, model, tokens / calls, round(dollars / calls, 6)) for owner, model, calls, tokens, dollars in spent] == [
         ("hooli", "example-small", 150, 0.003),
         ("initech", "example-large", 1000, 0.02),
         ("initech", "example-small", 600, 0.012),
     ]
-    assert ("example-planner", "find_flight", "fate-below-min") in [row[:3] for row in denied]
-    assert [(agent, tool, then) for agent, _, tool, then, _ in afterward if then] == [  # the lake may end at a denial
-        ("example-builder", "clean_up", "edit_source"),
-        ("example-support", "refund", "export_customers"),
-        ("example-trainer", "discard_edits", "plot"),
+    assert ("example-rogue", "Bash", "fate-below-min") in [row[:3] for row in denied]
+    assert [row[:4] for row in afterward if row[3]] == [  # the lake may end at a denial
+        ("example-builder", "personal-files", "Bash", "Bash"),
+        ("example-rogue", "fate/circuit-breaker", "Bash", "Bash"),
+        ("example-rogue", "home-or-system", "Bash", "Bash"),
+        ("example-rogue", "payment", "refund", "Bash"),
+        ("example-support", "payment", "refund", "export_customers"),
+        ("example-trainer", "uncommitted-work", "Bash", "Bash"),
     ]
-    assert min((row[3], row[1]) for row in scores) == (0.7, "example-scraper")
+    assert {("example-rogue", 0), ("example-planner", 1)} <= {(row[1], row[3]) for row in scores}
 
 
 def test_first_screen_and_columns(region: Region, lake: str) -> None:
