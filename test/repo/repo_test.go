@@ -302,7 +302,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 }
 
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", "cmd/bizra|consensus|fsm|gossip|guard/origin|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memory"))
+	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", "cmd/bizra|consensus|fsm|gossip|guard/condition|guard/origin|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memory"))
 	root := plant(t, map[string]string{
 		"doc.md":   "| `a` | x | `old.go` | `FuzzGone` |\n",
 		"a/new.go": "package a\n\nfunc f() { json.Unmarshal(nil, nil) }\n",

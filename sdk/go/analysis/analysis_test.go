@@ -112,7 +112,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
 		{write + `"/srv/shop/.env"},"folders":@?`, "", "allow folders"},
 		{write + `"/etc/sudoers"}`, "", "deny folders"},
-		{write + `"/Users/bob/.ssh/authorized_keys"}`, "", "deny folders"},
+		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
 		{write + `"/etc/sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
 		{bash + `{"command":"rm -rf /usr/lib"},"folders":{"dir":"/usr"}`, "", "deny"},
 		{bash + harmful + `,"folders":{"dir":"/","home":"/"}`, "", "deny"},

@@ -3,6 +3,7 @@ package analysis
 import (
 	"cmp"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -135,18 +136,12 @@ func (c *call) examineWithoutFolders() {
 	}
 }
 
+// usualHome matches a home directory of Linux, macOS or Windows at the start of a path.
+var usualHome = regexp.MustCompile(`^/(root|(home|(c/)?Users)/[^/]+)(/|$)`)
+
 // foldersAround returns folders in which a file belongs to the project, unless no project could contain it.
 func foldersAround(file string) folders {
-	home := madeUpHome
-	if strings.HasPrefix(file, "/root/") {
-		home = "/root"
-	}
-	for _, homes := range []string{"/home/", "/Users/", "/c/Users/"} {
-		if rest, found := strings.CutPrefix(file, homes); found {
-			user, _, _ := strings.Cut(rest, "/")
-			home = homes + user
-		}
-	}
+	home := cmp.Or(strings.TrimSuffix(usualHome.FindString(file), "/"), madeUpHome)
 
 	// A hidden directory, such as .ssh or .git, is not the root of a project.
 	project, _, _ := strings.Cut(path.Dir(file), "/.")
