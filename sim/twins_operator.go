@@ -120,6 +120,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.AgentRegister, registration(ownKey)},
 		{action.AgentTeams, map[string]any{"agent_id": agent, "teams": []any{other.region.Name}}},
 		{action.TextErase, map[string]any{"agent_id": agent}},
+		{action.AgentReset, map[string]any{"agent_id": agent}},
 		{action.AgentRevoke, map[string]any{"agent_id": agent}},
 		{action.AccessGrant, member},
 		{action.AccessRevoke, grant.RevokeData(own, region, grant.Ref{Name: name, Key: other.key})},
