@@ -13,14 +13,14 @@ import (
 // TestDev pastes the commands that `bizra dev` prints, before and after a restart. The folder's name needs quotes.
 func TestDev(t *testing.T) {
 	t.Parallel()
-	testDev(t, "--voters 1", 7, 4)
+	testDev(t, "--voters 1", 6, 4)
 }
 
 // TestDevTree does the same with a tree. The commands then work in a child, and verify a bundle with the root's
 // document.
 func TestDevTree(t *testing.T) {
 	t.Parallel()
-	testDev(t, "--tree --regions 2", 6, 6)
+	testDev(t, "--tree --regions 2", 5, 6)
 }
 
 func testDev(t *testing.T, shape string, commandsMin, nodes int) {

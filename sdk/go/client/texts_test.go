@@ -1,12 +1,9 @@
 package client_test
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -55,20 +52,5 @@ func TestSigningTexts(t *testing.T) {
 	}
 	if _, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), Texts: "besides"}, client.Context{}); err == nil {
 		t.Error("a mode that is none was taken")
-	}
-}
-
-func TestWorkingFoldersAgreeWithTheGuard(t *testing.T) {
-	home := t.TempDir()
-	t.Setenv("HOME", home)
-	for _, path := range []string{".git", "shop/.git", "shop/src", "notes"} {
-		dir := filepath.Join(home, path)
-		must(0, os.MkdirAll(dir, 0o700))
-		t.Chdir(dir)
-
-		want := client.Folders{Dir: dir, Project: disk.Project(dir, home), Home: home}
-		if got := client.WorkingFolders(); got != want {
-			t.Errorf("in %s: got %+v, want %+v", path, got, want)
-		}
 	}
 }

@@ -2,10 +2,13 @@ package integration_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -78,4 +81,19 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 		t.Fatalf("Submit = %+v, %v; want it accepted", r, err)
 	}
 	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(texts()) == 0 })
+}
+
+func TestWorkingFoldersAgreeWithTheGuard(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	for _, path := range []string{".git", "shop/.git", "shop/src", "notes"} {
+		dir := filepath.Join(home, path)
+		must(0, os.MkdirAll(dir, 0o700))
+		t.Chdir(dir)
+
+		want := client.Folders{Dir: dir, Project: disk.Project(dir, home), Home: home}
+		if got := client.WorkingFolders(); got != want {
+			t.Errorf("in %s: got %+v, want %+v", path, got, want)
+		}
+	}
 }

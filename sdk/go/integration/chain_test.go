@@ -1,10 +1,11 @@
-package client_test
+package integration_test
 
 import (
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"net/http"
@@ -53,14 +54,27 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 			entries: map[string]int{},
 			sender:  client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
 		}
-		w.client = newClient(t, &script{reply: w.serve}, client.Config{RetriesMax: -1})
+		w.connect(client.Config{RetriesMax: -1})
 		run(w)
 	})
 }
 
 func (w *world) chance(oneIn int) bool { return w.random != nil && w.random.IntN(oneIn) == 0 }
 
-func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, error) {
+func (w *world) connect(cfg client.Config) {
+	cfg.URLs = []string{"http://one"}
+	cfg.HTTPClient = &http.Client{Transport: w}
+	w.client = must(client.New(cfg))
+}
+
+var errRefused = errors.New("connection refused")
+
+func answer(status int, media, body string) *http.Response {
+	header := http.Header{"Content-Type": {media}}
+	return &http.Response{StatusCode: status, Header: header, Body: io.NopCloser(strings.NewReader(body))}
+}
+
+func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	reply := func(v any) (*http.Response, error) {
 		text, err := json.Marshal(v)
 		return answer(200, client.MediaJSON, string(text)), err
@@ -79,7 +93,7 @@ func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, erro
 	case strings.HasPrefix(r.URL.Path, "/v1/sessions/"):
 		s, err := w.View().Session(path.Base(r.URL.Path))
 		if err != nil {
-			return problem(404), nil //nolint:nilerr // the node answers
+			return answer(404, client.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
 		}
 
 		last := client.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}
@@ -90,7 +104,7 @@ func (w *world) serve(_ int, r *http.Request, body string) (*http.Response, erro
 		return reply(shown)
 	}
 
-	lines := strings.Split(strings.TrimSpace(body), "\n")
+	lines := strings.Split(strings.TrimSpace(string(must(io.ReadAll(r.Body)))), "\n")
 	w.requests, w.seen = append(w.requests, len(lines)), append(w.seen, lines...)
 	var out strings.Builder
 	for _, line := range lines {
@@ -440,8 +454,6 @@ func TestRecorderWaitsForItsQuota(t *testing.T) {
 
 func onlyNano(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano }
 
-func succeeds(context.Context) error { return nil }
-
 // TestRecorderReplacesAFullSession: no call is denied for the budget, and no result is lost, despite a bad network.
 func TestRecorderReplacesAFullSession(t *testing.T) {
 	for seed := range uint64(20) {
@@ -548,7 +560,7 @@ func TestRecorderRefusesToAdd(t *testing.T) {
 
 func TestSubmitAllRepeatsTheStepsAfterAHole(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.client = newClient(w.t, &script{reply: w.serve}, client.Config{})
+		w.connect(client.Config{})
 		r := w.open()
 		w.at(1, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
 		for n := range 3 {

@@ -1,4 +1,4 @@
-package batch_test
+package integration_test
 
 import (
 	"context"
@@ -94,7 +94,7 @@ func step(session, to string) string {
 
 func noProgress(int, int64) {}
 
-func TestRequests(t *testing.T) {
+func TestBatchRequests(t *testing.T) {
 	var many []string
 	for i := range 2*client.BatchLinesMax + 1 {
 		many = append(many, open(fmt.Sprint("s", i)))
