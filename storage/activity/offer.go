@@ -2,9 +2,11 @@ package activity
 
 import (
 	"bytes"
+	"encoding/json"
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 )
@@ -62,12 +64,29 @@ func (o *offers) decode(index int64, raw []byte) (*fsm.Entry, error) {
 	o.mu.Unlock()
 
 	if offered != nil {
+		offered.Analysis = analysisIn(raw)
 		o.encoded = offered.AppendCanonical(o.encoded[:0])
 		if bytes.Equal(o.encoded, raw) {
 			return offered, nil
 		}
 	}
 	return fsm.ParseEntry(raw)
+}
+
+// analysisIn returns the analysis in an entry's bytes, which a receipt does not have, or nil. An envelope can imitate
+// the field, so the result is only a guess until the caller has compared the bytes.
+func analysisIn(raw []byte) *outcome.Analysis {
+	_, rest, found := bytes.Cut(raw, []byte(`,"input_analysis":`))
+	if !found {
+		return nil
+	}
+
+	text, _, _ := bytes.Cut(rest, []byte(`,"kind":`))
+	var analysis outcome.Analysis
+	if json.Unmarshal(text, &analysis) != nil {
+		return nil
+	}
+	return &analysis
 }
 
 // dropBefore forgets the entries before an index.

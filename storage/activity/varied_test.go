@@ -115,13 +115,13 @@ func (l *variedLedger) anyCall(session string) {
 
 func (l *variedLedger) approval() {
 	edits := []any{object{"does": "delete", "what": "edits", "where": "project"}}
-	call, _ := l.region.Ask(l.other, "Bash", fmt.Sprint("git reset ", l.Size()), "effects", edits)
+	call, _ := l.region.Ask(l.other, "discard", fmt.Sprint("git reset ", l.Size()), "effects", edits)
 	l.pass(1)
 
 	l.region.Accept(l.approver.Sign(action.ApprovalGrant, object{
 		"region": "a", "agent_id": l.other.AgentID, "call": call, "effects": edits, "until": l.region.Now + 60_000, "once": true,
 	}, ""))
-	l.region.Call(l.other, "Bash", "effects", edits, "approval", call)
+	l.region.Call(l.other, "discard", "effects", edits, "approval", call)
 }
 
 // entryQueries returns queries whose ranges begin and end inside runs.
