@@ -47,7 +47,7 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 	case action.MarketReassess:
 		a.trade = market.Reassess{License: readLicense(o), Price: o.Int("price_micro")}
 	case action.MarketBuy:
-		a.trade = market.Buy{License: readLicense(o), Limit: o.Int("limit_micro"), Price: o.Int("price_micro")}
+		a.trade = readBuy(o)
 	case action.MarketRelease:
 		a.trade = market.Release{License: readLicense(o)}
 	default:
@@ -63,6 +63,19 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 			o.Fault("data.for must be a provider's public key, as 64 hexadecimal digits")
 		}
 	}
+}
+
+func readBuy(o *pci.Object) market.Buy {
+	buy := market.Buy{License: readLicense(o), Limit: o.Int("limit_micro"), Price: o.Int("price_micro")}
+	if !o.Has("quantity") {
+		return buy
+	}
+
+	buy.Quantity = o.Int("quantity")
+	if buy.Quantity < 1 {
+		o.Fault("data.quantity must be at least 1; omit it to buy the whole license")
+	}
+	return buy
 }
 
 func readLicense(o *pci.Object) int64 {
@@ -203,7 +216,7 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	}
 
 	// The market in memory cannot be rolled back, so nothing may deny the proof after this.
-	actor := market.Actor{Owner: eval.sender.agent.Owner, Ihsan: eval.env.Metadata.IhsanScore}
+	actor := market.Actor{Owner: eval.sender.agent.Owner}
 	did, err := mk.Apply(eval.at.log, actor, trade)
 	var refusal *market.RefusedError
 	switch {
@@ -220,40 +233,7 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	if eval.act.name != action.MarketPay {
 		eval.out.Market.License = &did.License
 	}
-	return nil
-}
-
-// checkLicenses denies a transition that uses more of a resource than its agent's owner has licenses for.
-func (m *Machine) checkLicenses(eval *evaluation) error {
-	needs := eval.act.needs
-	if needs.quantity == 0 {
-		return nil
-	}
-	defer m.leave(m.enter(LayerMarket))
-
-	mk, err := m.openMarket()
-	if err != nil {
-		return err
-	}
-	if err := m.checkTraders(eval); err != nil {
-		return err
-	}
-
-	held, err := mk.Units(eval.at.log, eval.sender.agent.Owner, needs.kind)
-	if err != nil {
-		return fmt.Errorf("look up licenses: %w", err)
-	}
-	if held < needs.quantity {
-		eval.out.Unlicensed = &outcome.Unlicensed{
-			Owner:    eval.sender.agent.Owner,
-			Resource: needs.kind,
-			Asked:    needs.quantity,
-			Held:     held,
-		}
-		return refuse(pci.RejectADLInvalidTx, reasonUnlicensed)
-	}
-
-	return nil
+	return m.trimReservations(mk, eval.at.log, actor.Owner, did.Seller)
 }
 
 // settleDue settles the market's epochs that have ended, if any, in one entry.
@@ -269,29 +249,30 @@ func epochKey(number int64) []byte { return numbered(keyEpoch, number) }
 
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
-		Number:     h.Epoch,
-		Epochs:     s.Epochs,
-		Tax:        s.Tax,
-		PaidOut:    s.PaidOut,
-		Each:       s.Each,
-		Lapsed:     s.Lapsed,
-		Revoked:    s.Revoked,
-		Floor:      s.Floor,
-		Lifted:     s.Lifted,
-		Cap:        s.Cap,
-		Lowered:    s.Lowered,
-		GiniBefore: s.Before.Millionths(),
-		GiniAfter:  s.After.Millionths(),
-		Holders:    s.After.Holders(),
-		Declared:   s.After.Total(),
-		Treasury:   h.Treasury,
-		Pot:        h.Pot,
+		Number:       h.Epoch,
+		Epochs:       s.Epochs,
+		Tax:          s.Tax,
+		PaidOut:      s.PaidOut,
+		Each:         s.Each,
+		Lapsed:       s.Lapsed,
+		Revoked:      s.Revoked,
+		Freed:        s.Freed,
+		GiniBefore:   s.Before.Gate.Millionths(),
+		GiniAfter:    s.After.Gate.Millionths(),
+		HoldingsGini: s.After.Holdings.Millionths(),
+		Holders:      h.Holders,
+		Declared:     h.Declared,
+		Treasury:     h.Treasury,
+		Pot:          h.Pot,
 	}
 }
 
 func (m *Machine) settle(mk *market.Market, logTime int64) error {
 	m.enter(LayerMarket)
 	settled, err := mk.Epoch(logTime)
+	if err == nil {
+		err = m.sweepReservations(mk, logTime)
+	}
 	m.leave(LayerMarket)
 	if err != nil {
 		return fmt.Errorf("settle the market: %w", err)

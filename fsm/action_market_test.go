@@ -66,6 +66,10 @@ func (w *trader) buy(license, limit, price int64) *pci.Envelope {
 	return w.sign("market.buy", "license", license, "limit_micro", limit, "price_micro", price)
 }
 
+func (w *trader) buyPart(license, units int64) *pci.Envelope {
+	return w.sign("market.buy", "license", license, "quantity", units, "limit_micro", 20*credit, "price_micro", 25*credit)
+}
+
 func (w *trader) reassess(license, price int64) *pci.Envelope {
 	return w.sign("market.reassess", "license", license, "price_micro", price)
 }
@@ -146,7 +150,7 @@ func TestMarket(t *testing.T) {
 		t.Fatalf("epoch: %+v", e)
 	}
 	r.want(pci.Success, b.sign("market.release", "license", 0))
-	if s := r.market(); s.Head.Issued[market.GPU] != 0 || s.Gini.Holders() != 0 || s.Head.Supply != 1_000_000*credit {
+	if s := r.market(); s.Head.Issued[market.GPU] != 0 || s.Head.Holders != 0 || s.Head.Supply != 1_000_000*credit {
 		t.Fatalf("after the release: %+v", s)
 	}
 	r.sealed()
@@ -220,6 +224,7 @@ func TestMarketDataIsChecked(t *testing.T) {
 	}
 
 	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
+	refuse("no units", "market.buy", changed(good["market.buy"], "quantity", 0), "")
 	refuse("provider", "market.pay", changed(good["market.pay"], "for", "bob"), "")
 	refuse("owner", "market.pay", changed(good["market.pay"], "to", "a:b"), "")
 	for _, res := range []any{
@@ -284,11 +289,11 @@ func TestMarketComesLater(t *testing.T) {
 	}
 
 	r.want(pci.RejectADLInvalidTx, a.issue("gpu", 33, 70*credit))
-	r.want(pci.Success, a.issue("gpu", 32, 70*credit))
+	r.want(pci.Success, a.issue("gpu", 22, 70*credit))
 	r.open() // a restart finds the new rules
 	r.now += hour
 	r.adopt(supply(1_000_000)) // with an epoch before it
-	if s := r.market(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*credit+64*credit {
+	if s := r.market(); s.Head.Epoch != 1 || s.Head.Treasury != 100_000*credit+44*credit {
 		t.Fatalf("after more supply: %+v", s)
 	}
 
@@ -308,7 +313,7 @@ func TestMarketThroughTheMachine(t *testing.T) {
 		pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount,
 		pci.RejectADLInvalidTx,
 	}
-	done := []string{"epochs", "lapsed", "revoked", "lowered", "lifted", "paid"}
+	done := []string{"epochs", "lapsed", "revoked", "freed", "paid"}
 	trade := func(rt *rapid.T) {
 		r := newRig(t, fed)
 		var owners []*trader
@@ -378,7 +383,7 @@ func TestMarketThroughTheMachine(t *testing.T) {
 
 func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 	s := r.market()
-	price := rapid.SampledFrom([]int64{s.NewcomerLeast, s.NewcomerSure, credit, 3 * credit, 20 * credit, 90 * credit}).Draw(rt, "price")
+	price := rapid.SampledFrom([]int64{credit - 1, 8 * credit, credit, 3 * credit, 20 * credit, 90 * credit}).Draw(rt, "price")
 	price = min(price, 2000*credit)
 	license := rapid.Int64Range(0, s.Head.Next).Draw(rt, "license")
 	if h, err := r.view().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
@@ -387,7 +392,7 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 
 	switch rapid.IntRange(0, 8).Draw(rt, "step") {
 	case 0, 1, 2:
-		return w.issue(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 20).Draw(rt, "units"), price)
+		return w.issue(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 44).Draw(rt, "units"), price)
 	case 3, 4:
 		return w.reassess(license, price)
 	case 5:
@@ -410,8 +415,8 @@ func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	var values []int64
 	for _, h := range holders {
 		sum += h.Balance
-		if len(h.Licenses) > 0 {
-			values = append(values, h.Value)
+		if units := h.Units[market.GPU]; units > 0 {
+			values = append(values, units)
 		}
 	}
 
@@ -419,9 +424,9 @@ func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatalf("read the market: %v", err)
 	}
-	if sum += s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply || gini != s.Gini {
+	if sum += s.Head.Treasury + s.Head.Pot; sum != s.Rules.Supply || s.Head.Supply != s.Rules.Supply || gini != s.Resources[market.GPU].Holdings {
 		t.Fatalf("%d micro-credits where there are %d; Gini %v where it is %v",
-			sum, s.Rules.Supply, s.Gini.Float64(), gini.Float64())
+			sum, s.Rules.Supply, s.Resources[market.GPU].Holdings.Float64(), gini.Float64())
 	}
 }
 
@@ -438,8 +443,7 @@ func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[
 		did["epochs"]++
 		did["lapsed"] += e.Lapsed
 		did["revoked"] += e.Revoked
-		did["lowered"] += e.Lowered
-		did["lifted"] += e.Lifted
+		did["freed"] += e.Freed
 		did["paid"] += e.PaidOut
 	}
 }
@@ -625,9 +629,9 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 		{b.buy(0, 14*credit, 5*credit), "This needs 14 credits, and there are 10."},
 		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This needs 11 credits, and there are 10."},
 		{b.grant(1_000_000 * credit), "This needs 1000000 credits, and there are 998998."},
-		{b.buy(0, 9*credit, 5*credit), "The license costs 14 credits, and your limit is 9."},
-		{b.issue("gpu", 1, 2*credit-1), "You would declare 1.999999 credits in all, and the minimum is 2."},
-		{b.issue("gpu", 1, 126*credit), "The Gini coefficient would be 0.4, and the limit is 0.35."},
+		{b.buy(0, 9*credit, 5*credit), "The purchase costs 14 credits, and your limit is 9."},
+		{b.buyPart(0, 5), "You asked for 5 units, and the license has 4."},
+		{a.issue("gpu", 44, credit), "The Gini coefficient would be 0.375, and the limit is 0.35."},
 	} {
 		if got := r.submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)

@@ -83,7 +83,7 @@ func validData() []actionData {
 		},
 		{"federation.adopt", members{"region": "a", "version": 2, "digest": hash}, cosigners},
 		{"federation.approve", members{"region": "a", "version": 2, "digest": hash}, cosigners},
-		{"market.buy", members{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, nil},
+		{"market.buy", members{"region": "a", "license": 1, "limit_micro": 1, "price_micro": 1}, members{"quantity": 1}},
 		{"market.issue", members{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": 1}, nil},
 		{"market.pay", members{"region": "a", "to": "o", "amount_micro": 1}, nil},
 		{"market.reassess", members{"region": "a", "license": 1, "price_micro": 1}, nil},

@@ -210,7 +210,7 @@ func costliest() []worst {
 				r.want(pci.Success, seller.grant(1000*credit))
 				r.want(pci.Success, buyer.grant(1000*credit))
 				license := int64(0)
-				for range market.LicensesMax - 1 { // in turns, as the Gini coefficient demands
+				for range market.LicensesMax - 1 {
 					license = *r.want(pci.Success, seller.issue("cpu", 1, credit)).Market.License
 					r.want(pci.Success, buyer.issue("cpu", 1, credit))
 				}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
@@ -170,9 +169,6 @@ func (e *Entry) receipt(inForce *documentInForce) Receipt {
 	case out.Reason == reasonIhsan:
 		rec.Claim = claims.IhsanScore
 		rec.ClaimMin = con.Thresholds.IhsanMin
-	case out.Reason == string(market.ReasonIhsan):
-		rec.Claim = claims.IhsanScore
-		rec.ClaimMin = market.IhsanMin
 	}
 
 	// The message of a rule is known only while the constitution that judged the proof is in force.

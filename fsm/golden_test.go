@@ -421,7 +421,8 @@ func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope
 		return g.operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + a.AgentID, "amount_micro": 20 * price}, "")
 	case kind < 6:
 		g.trades++
-		return a.Sign("market.issue", map[string]any{"region": "a", "resource": pick(g, []string{"cpu", "gpu"}), "quantity": 1 + g.dice(4), "price_micro": price}, "", change)
+		units := pick(g, []int{1, 2, 3, 4, 30}) // the last is too many gpus for the Gini limit
+		return a.Sign("market.issue", map[string]any{"region": "a", "resource": pick(g, []string{"cpu", "gpu"}), "quantity": units, "price_micro": price}, "", change)
 	case kind < 7:
 		return a.Sign("market.buy", map[string]any{"region": "a", "license": license, "limit_micro": 2 * price, "price_micro": price}, "", change)
 	case kind < 8:

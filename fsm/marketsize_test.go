@@ -29,17 +29,23 @@ func TestAnEpochFitsOneCommit(t *testing.T) {
 		numbers[i] = math.MaxInt64
 	}
 
+	var units [market.ResourceCount]int64
+	for i := range units {
+		units[i] = market.LicensesMax * market.QuantityMax
+	}
+
 	holder := size(market.Holder{
 		Owner:       owner,
 		Balance:     math.MaxInt64,
 		Value:       math.MaxInt64,
+		Units:       units,
 		TaxedMillis: math.MaxInt64,
 		Licenses:    numbers,
 	})
 
 	license := size(market.License{
 		Number: math.MaxInt64, Owner: owner, Resource: math.MaxUint8, Quantity: math.MaxInt64, Price: math.MaxInt64,
-		IssuedMillis: math.MaxInt64, DeclaredMillis: math.MaxInt64,
+		Raise: math.MaxInt64, IssuedMillis: math.MaxInt64, DeclaredMillis: math.MaxInt64,
 	})
 	all := market.HoldersMax*(holder+2*(keyMax+market.OwnerBytesMax)) + market.LicensesTotalMax*(license+2*keyMax)
 	t.Logf("at most %d MiB of %d", all>>20, store.CommitBytesMax>>20)

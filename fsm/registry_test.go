@@ -247,7 +247,7 @@ func FuzzParseEntry(f *testing.F) {
 		Region:     "a",
 		Index:      9,
 		TimeMillis: start,
-		Outcome:    fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Cap: 5}},
+		Outcome:    fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Freed: 5}},
 	}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}

@@ -57,6 +57,9 @@ const (
 	stateHolder   = "market/holder/"  // ‖ owner
 	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
+	stateReservations = "market/reservations/" // ‖ owner
+	stateReservingTip = "market/tip/"          // ‖ hash of a tip: the owner whose units it reserves
+
 	stateSpan    = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
 	stateFloor   = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
 	stateExpired = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it

@@ -13,12 +13,10 @@ import (
 
 // MarketStatus is the state of a region's market at the last entry.
 type MarketStatus struct {
-	Head  market.Head
-	Rules market.Rules
-	Gini  market.Gini // of the holders' declared values
-	// NewcomerLeast and NewcomerSure are the lowest and the highest value, in micro-credits, that an owner without
-	// licenses can declare and be admitted whatever the Gini. The market may also admit higher values.
-	NewcomerLeast, NewcomerSure int64
+	Head      market.Head
+	Rules     market.Rules
+	Resources [market.ResourceCount]market.Inequality
+	Highest   market.Inequality // among the resources
 }
 
 // marketAt caches the status of the market, because computing it takes a pass over all holders.
@@ -28,8 +26,10 @@ type marketAt struct {
 }
 
 func marketStatusOf(mk *market.Market) MarketStatus {
-	s := MarketStatus{Head: mk.Head(), Rules: mk.Rules(), Gini: mk.Gini()}
-	s.NewcomerLeast, s.NewcomerSure = mk.Admission()
+	s := MarketStatus{Head: mk.Head(), Rules: mk.Rules(), Highest: mk.HighestInequality()}
+	for kind := range market.ResourceCount {
+		s.Resources[kind] = mk.Inequality(kind)
+	}
 	return s
 }
 

@@ -148,6 +148,7 @@ func (c *agentGroup) prepare(ctx context.Context) error {
 	for i, a := range c.agents {
 		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
 	}
+	all = append(all, c.unequalLicenses()...)
 
 	for part := range slices.Chunk(all, submit.ProofsMax) {
 		if _, err := c.mustAccept(ctx, part...); err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
-// equality checks that the Gini coefficient of declared value is within its limit after each epoch of a market. It also
+// equality checks that the Gini coefficient of each resource is within its limit after each epoch of a market. It also
 // checks that the coefficient in a replica's memory matches the records.
 type equality struct {
 	invariantBase
@@ -44,9 +44,12 @@ func (e *equality) audit() error {
 		if err != nil {
 			return err
 		}
-		if gini, err := market.GiniOf(h.values); err != nil || gini != s.Gini {
-			e.violated("%s reports a Gini coefficient of %v for %s, but the records give %v: %v",
-				n.Name(), s.Gini.Float64(), region, gini.Float64(), err)
+		for resource, units := range h.units {
+			shown := s.Resources[resource].Holdings
+			if gini, err := market.GiniOf(units); err != nil || gini != shown {
+				e.violated("%s reports a Gini coefficient of %v for %s, but the records give %v: %v",
+					n.Name(), shown.Float64(), region, gini.Float64(), err)
+			}
 		}
 		return nil
 	})
@@ -55,7 +58,7 @@ func (e *equality) audit() error {
 // holdings sums up the records of a market's owners.
 type holdings struct {
 	balances int64
-	values   []int64 // declared by owners with licenses
+	units    [market.ResourceCount][]int64 // of each holder of a resource
 }
 
 func readHoldings(v *fsm.View) (holdings, error) {
@@ -68,8 +71,10 @@ func readHoldings(v *fsm.View) (holdings, error) {
 
 		for i := range page {
 			h.balances += page[i].Balance
-			if len(page[i].Licenses) > 0 {
-				h.values = append(h.values, page[i].Value)
+			for resource, units := range page[i].Units {
+				if units > 0 {
+					h.units[resource] = append(h.units[resource], units)
+				}
 			}
 		}
 

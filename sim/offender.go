@@ -223,5 +223,5 @@ func (o *offender) replay() *proof {
 	return o.step(nil, func(d *pci.Draft) { d.Nonce = o.recent.nonce })
 }
 
-// hoard declares more than all other owners together.
-func (o *offender) hoard() *proof { return o.issue(o.agent, market.CPU, 1, market.ValueMax) }
+// hoard asks for all units of a resource.
+func (o *offender) hoard() *proof { return o.issue(o.agent, market.Memory, memoryUnits, market.Credit) }

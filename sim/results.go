@@ -48,6 +48,7 @@ func (r *run) report() *report.Report {
 		Events:         r.events,
 		Invariants:     r.invariants(),
 		Gini:           r.gini,
+		HoldingsGini:   r.heldGini,
 		Memo:           r.memo,
 		Laptops:        r.laptops,
 		Machine:        machine(),

@@ -144,6 +144,7 @@ type run struct {
 	routers  int
 	laptops  *report.Laptops
 	gini     *float64
+	heldGini *float64
 	memo     []report.Memo
 	patterns report.Timing // see [Workload.Patterns]
 }
@@ -320,7 +321,7 @@ func (r *run) audit(err error) error {
 	}
 
 	var unread error
-	r.gini, unread = r.work.gini()
+	r.gini, r.heldGini, unread = r.work.gini()
 	r.memo = r.world.Memo()
 	return errors.Join(err, unread)
 }

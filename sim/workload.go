@@ -33,7 +33,7 @@ const (
 // governed gives a federation the default constitution, and each region a market.
 func governed(d *federation.Document) {
 	fsmtest.DefaultRules(d)
-	fsmtest.Market(d)
+	workloadMarket(d)
 }
 
 // work runs the workload.
@@ -358,8 +358,8 @@ func (k *work) addTo(rep *report.Report) {
 }
 
 // gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the
-// workload, or nil if there is none.
-func (k *work) gini() (highest *float64, err error) {
+// workload, or nil if there is none. It also returns the highest plain coefficient of holdings.
+func (k *work) gini() (highest, ofHoldings *float64, err error) {
 	for _, c := range k.agentGroups {
 		leader := k.world.Leader(c.region)
 		if c.recent == nil || leader == nil || k.world.isByzantine(c.region) {
@@ -367,11 +367,18 @@ func (k *work) gini() (highest *float64, err error) {
 		}
 		err = errors.Join(err, leader.read(func(v *fsm.View) error {
 			s, err := v.Market()
-			if err == nil && (highest == nil || s.Gini.Float64() > *highest) {
-				highest = new(s.Gini.Float64())
+			if err != nil {
+				return err
 			}
-			return err
+
+			if gate := s.Highest.Gate.Float64(); highest == nil || gate > *highest {
+				highest = &gate
+			}
+			if plain := s.Highest.Holdings.Float64(); ofHoldings == nil || plain > *ofHoldings {
+				ofHoldings = &plain
+			}
+			return nil
 		}))
 	}
-	return highest, err
+	return highest, ofHoldings, err
 }

@@ -50,21 +50,15 @@ func printMarket(w io.Writer, m *client.Market) {
 	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s with owners, %s of tax to be paid out\n",
 		credits(m.Supply), credits(m.Treasury), credits(held), credits(m.Pot))
 	fmt.Fprintf(w, "holders\t%d, who declare %s credits\n", m.Holders, credits(m.Declared))
-	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n",
-		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
+	fmt.Fprintf(w, "Gini\t%s with free units shared (limit %s after each epoch, alert at %s), %s of holdings\n",
+		share(m.Gini), share(m.GiniLimit), share(m.GiniAlert), share(m.HoldingsGini))
 	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
-
-	// Without holders, any price passes.
-	if m.Holders > 0 {
-		fmt.Fprintf(w, "newcomer\ta first license always passes the Gini limit at a price from %s to %s credits\n",
-			credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
-	}
-
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
-	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT")
+	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT\tGINI\tOF HOLDINGS")
 	for _, r := range m.Resources {
-		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\n",
-			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price))
+		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\t%s\t%s\n",
+			r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price),
+			share(r.Gini), share(r.HoldingsGini))
 	}
 }
 
@@ -223,15 +217,11 @@ func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client,
 }
 
 func printEpochs(w io.Writer, all *client.Epochs) {
-	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI BEFORE\tAFTER\tCAP\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
+	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI BEFORE\tAFTER\tOF HOLDINGS\t"+
+		"UNITS FREED\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
 	for _, e := range all.Epochs {
-		level := "-"
-		if e.Cap > 0 {
-			level = credits(e.Cap)
-		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%d\n",
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\n",
 			e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore),
-			share(e.GiniAfter),
-			level, e.Lapsed, e.Revoked, credits(e.Each), e.Index)
+			share(e.GiniAfter), share(e.HoldingsGini), e.Freed, e.Lapsed, e.Revoked, credits(e.Each), e.Index)
 	}
 }

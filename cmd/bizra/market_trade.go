@@ -47,13 +47,9 @@ func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
 	})
 }
 
-// creditsOrPrice returns the amount in a flag, or the present price of a license if the flag is missing.
-func creditsOrPrice(cmd *cobra.Command, region *client.Client, flagValue string, license int64) (int64, error) {
-	if amount, given := optionalCredits(flagValue); given {
-		return amount, nil
-	}
-	l, err := region.License(cmd.Context(), license)
-	return l.Price, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", license)
+func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*client.License, error) {
+	license, err := region.License(cmd.Context(), number)
+	return license, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", number)
 }
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
@@ -101,6 +97,9 @@ func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client
 	if opts.maxPrice != "" {
 		return usagef("--max-price is for a license: free units have the price that `bizra market show` lists")
 	}
+	if opts.units != 0 {
+		return usagef("--units is for a license: name the number of free units after the resource")
+	}
 	if _, ok := market.ParseResource(args[0]); !ok {
 		return usagef("%q is not a resource: %s", args[0], resourceNames())
 	}
@@ -137,10 +136,15 @@ func newMarketReassessCommand() *cobra.Command {
 }
 
 func (opts *marketReassessOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
-	price, err := creditsOrPrice(cmd, region, opts.price, number)
-	if err != nil {
-		return err
+	price, given := optionalCredits(opts.price)
+	if !given {
+		license, err := readLicense(cmd, region, number)
+		if err != nil {
+			return err
+		}
+		price = license.Price
 	}
+
 	return opts.trade(cmd, region, operate.Reassess(number, price), func(*client.Trade) string {
 		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 	})
@@ -151,6 +155,7 @@ type marketBuyOptions struct {
 	signerOptions
 
 	maxPrice string
+	units    int64
 }
 
 func newMarketBuyCommand() *cobra.Command {
@@ -159,7 +164,7 @@ func newMarketBuyCommand() *cobra.Command {
 		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
 		Short: "Buy free units, or a license from its holder, who cannot refuse",
 		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
-			"  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder",
+			"  bizra market buy 7 --units 2 --max-price 30 --price 25 --key builder.key --agent-id builder",
 	}, opts.run)
 
 	buyLicense := cmd.RunE
@@ -177,18 +182,31 @@ func newMarketBuyCommand() *cobra.Command {
 
 	opts.addNeededPrice(cmd)
 	addCreditsFlag(cmd, &opts.maxPrice, "max-price", "maximum of `credits` to pay for it (default: its current price)")
+	cmd.Flags().Int64Var(&opts.units, "units", 0, "buy only this `number` of the license's units (default: all)")
 	return cmd
 }
 
 func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
-	price, _ := optionalCredits(opts.price)
-	limit, err := creditsOrPrice(cmd, region, opts.maxPrice, number)
+	if cmd.Flags().Changed("units") && (opts.units < 1 || opts.units > market.QuantityMax) {
+		return usagef("--units is %d: it must be from 1 to %d", opts.units, market.QuantityMax)
+	}
+
+	license, err := readLicense(cmd, region, number)
 	if err != nil {
 		return err
 	}
-	return opts.trade(cmd, region, operate.Buy(number, limit, price), func(t *client.Trade) string {
+
+	// The proof always names the units, so that it fails if the license shrinks in the meantime.
+	units := cmp.Or(opts.units, license.Quantity)
+	limit, given := optionalCredits(opts.maxPrice)
+	if !given {
+		limit = (license.Price*units + license.Quantity - 1) / max(license.Quantity, 1)
+	}
+
+	price, _ := optionalCredits(opts.price)
+	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *client.Trade) string {
 		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
-			number, credits(t.Paid), credits(price))
+			orZero(t.License), credits(t.Paid), credits(price))
 	})
 }
 

@@ -261,7 +261,7 @@ func (f *forger) outcomes() {
 		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`,
 		`"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"origin":"outside","what":"money","where":"remote","whole":false},` +
-			`"rule":"payment"},"targets":{"measured_snr":0.5,"noise":1,"signal":1},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
+			`"rule":"payment"},"targets":{"measured_snr":0.5,"noise":1,"signal":1},"unlicensed":{"asked":1,"held":0,"owner":"o","reserved":0,"resource":"gpu"}`,
 	}
 
 	for _, c := range [][]string{
@@ -294,8 +294,8 @@ func (f *forger) outcomes() {
 		append([]string{"an entry of a state version with an envelope", "entry"}, kind("version", `"program":"1.0","state_version":5`)[2:]...),
 		append([]string{"the outcome of another kind", "entry"}, kind("genesis", `"program":"1.0","state_version":5`)...),
 		append([]string{"an entry of a breaker", ""}, kind("breaker", `"agent_id":"alice","bad":6,"belief":0.1,"fresh":6,"from":"clear","outcomes":12,"pass_rate":0.5,"reputation":0.1,"to":"muted","until":1`)...),
-		append([]string{"an entry of an epoch", ""}, kind("epoch", `"cap_micro":0,"declared_micro":0,"each_micro":0,"epochs":1,"floor_micro":0,"gini_after_ppm":0,"gini_before_ppm":0,"holders":0,`+
-			`"lapsed":0,"lifted":0,"lowered":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
+		append([]string{"an entry of an epoch", ""}, kind("epoch", `"declared_micro":0,"each_micro":0,"epochs":1,"freed":0,"gini_after_ppm":0,"gini_before_ppm":0,"holders":0,`+
+			`"holdings_gini_ppm":0,"lapsed":0,"number":1,"paid_micro":0,"pot_micro":0,"revoked":0,"tax_micro":0,"treasury_micro":0`)...),
 		append([]string{"an entry of a vote", ""}, kind("document", step)...),
 		append([]string{"a vote with a report", "entry"}, kind("document", f.edit(step, `"report":""`, `"report":"`+zeros+`"`))...),
 		append([]string{"a report without its digest", "entry"}, kind("document", f.edit(step, "sign-commit", "report"))...),

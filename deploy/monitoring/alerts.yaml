@@ -200,7 +200,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A few owners hold most of the declared value in region {{ $labels.region }}: its Gini coefficient is {{ $value | humanize }}."
+          summary: "A few owners hold most of a resource in region {{ $labels.region }}: its Gini coefficient is {{ $value | humanize }}."
           runbook: docs/reference/market.md#the-gini-coefficient-is-too-high
 
       - alert: BizraRecordsMissing

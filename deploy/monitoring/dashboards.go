@@ -345,11 +345,14 @@ func economics() board {
 		panels: []panel{
 			{
 				title: "Gini coefficient",
-				question: "Do a few owners hold most of the declared value? Each hourly settlement brings the " +
-					"coefficient down to 0.35.",
-				unit:    units.Short,
-				limits:  []limit{{0.35, "orange"}, {0.4, "red"}},
-				queries: []query{{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"}},
+				question: "Do a few owners hold most of a resource? Each hourly settlement brings the " +
+					"coefficient down to 0.35. It counts free units as shared; that of holdings does not.",
+				unit:   units.Short,
+				limits: []limit{{0.35, "orange"}, {0.4, "red"}},
+				queries: []query{
+					{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"},
+					{`max by (region) (bizra_market_holdings_gini{region=~"$region"})`, "{{region}}, of holdings"},
+				},
 			},
 			{
 				title:    "Market activity",

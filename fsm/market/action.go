@@ -1,11 +1,11 @@
 package market
 
+import "cmp"
+
 // Actor takes a step.
 type Actor struct {
 	// Owner is the acting agent's owner. It is empty for an operator, who acts for the treasury.
 	Owner string
-	// Ihsan is the ihsan_score of the proof.
-	Ihsan float64
 }
 
 // Action is one of [Issue], [Reassess], [Buy], [Release], [Pay] and [Grant].
@@ -21,17 +21,19 @@ type Issue struct {
 }
 
 // Reassess declares a new price for a license, or confirms the old one. The license then lasts for another
-// [LapseMillis].
+// [LapseMillis]. A higher price is taxed at once, but binds buyers only after [RaiseMillis].
 type Reassess struct {
 	License int64
 	Price   int64 // declared, micro-credits
 }
 
-// Buy takes a license over from its holder, who cannot refuse, at the declared price.
+// Buy takes a license over from its holder, who cannot refuse, at the declared price. A part of its units costs its
+// share of the price, and becomes a new license.
 type Buy struct {
-	License int64
-	Limit   int64 // highest price that the buyer accepts, micro-credits
-	Price   int64 // declared by the buyer, micro-credits
+	License  int64
+	Quantity int64 // units; 0 means all
+	Limit    int64 // highest price that the buyer accepts, micro-credits
+	Price    int64 // declared by the buyer, micro-credits
 }
 
 // Release returns a license to the market without compensation.
@@ -52,6 +54,7 @@ type Grant struct {
 // StepResult is the result of a step.
 type StepResult struct {
 	License int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
+	Seller  string  // of [Buy]
 	Paid    int64   // micro-credits that changed hands, without tax
 	Tax     int64   // tax paid by the accounts that the step changed, micro-credits
 	Lapsed  []int64 // licenses of these accounts that had lapsed
@@ -87,10 +90,8 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, er
 	return s.outcome, s.commit()
 }
 
-func checkPrice(by Actor, price int64) error {
+func checkPrice(price int64) error {
 	switch {
-	case !(by.Ihsan >= IhsanMin): // also refuses NaN
-		return refuse(ReasonIhsan)
 	case price < Credit:
 		return refuse(ReasonPriceDust)
 	case price > ValueMax:
@@ -121,7 +122,7 @@ func (i Issue) apply(st *step, by Actor) error {
 	if i.Quantity < 1 || i.Quantity > QuantityMax {
 		return refuse(ReasonQuantity)
 	}
-	if err := checkPrice(by, i.Price); err != nil {
+	if err := checkPrice(i.Price); err != nil {
 		return err
 	}
 
@@ -130,15 +131,12 @@ func (i Issue) apply(st *step, by Actor) error {
 		return err
 	}
 
-	before, err := st.baseline(buyer)
+	before, err := st.gini(i.Resource)
 	if err != nil {
 		return err
 	}
 	if free := st.m.rules.Capacity[i.Resource] - st.head.Issued[i.Resource]; i.Quantity > free {
 		return beyond(ReasonSoldOut, i.Quantity, max(free, 0))
-	}
-	if st.head.Licenses >= LicensesTotalMax {
-		return refuse(ReasonLicensesTotalMax)
 	}
 
 	cost := st.m.rules.UnitPrice[i.Resource] * i.Quantity
@@ -162,11 +160,11 @@ func (i Issue) apply(st *step, by Actor) error {
 
 	st.head.Next++
 	st.head.Licenses++
-	return st.admit(buyer, before, false)
+	return st.admit(buyer, i.Resource, before, false)
 }
 
 func (r Reassess) apply(s *step, by Actor) error {
-	if err := checkPrice(by, r.Price); err != nil {
+	if err := checkPrice(r.Price); err != nil {
 		return err
 	}
 
@@ -175,17 +173,13 @@ func (r Reassess) apply(s *step, by Actor) error {
 		return err
 	}
 
-	before, err := s.baseline(a)
-	if err != nil {
-		return err
-	}
-
 	l := a.licenses[at]
+	l.Raise = max(0, r.Price-l.cost(l.Quantity, s.now))
 	l.Price = r.Price
 	l.DeclaredMillis = s.now
 	s.give(a, l)
 	s.outcome.License = r.License
-	return s.admit(a, before, false)
+	return s.checkLimits(a)
 }
 
 // own returns the actor's account and the position of a license in it.
@@ -210,7 +204,10 @@ func (s *step) own(by Actor, number int64) (*account, int, error) {
 }
 
 func (b Buy) apply(st *step, by Actor) error {
-	if err := checkPrice(by, b.Price); err != nil {
+	if b.Quantity < 0 || b.Quantity > QuantityMax {
+		return refuse(ReasonQuantity)
+	}
+	if err := checkPrice(b.Price); err != nil {
 		return err
 	}
 
@@ -234,32 +231,59 @@ func (b Buy) apply(st *step, by Actor) error {
 		return err
 	}
 
-	before, err := st.baseline(buyer)
+	before, err := st.gini(license.Resource)
 	if err != nil {
 		return err
 	}
 
+	if err := b.transfer(st, seller, buyer); err != nil {
+		return err
+	}
+	return st.admit(buyer, license.Resource, before, seller.holder.Units[license.Resource] == 0)
+}
+
+// transfer moves the units to the buyer, and their cost to the seller. Both accounts are settled.
+func (b Buy) transfer(st *step, seller, buyer *account) error {
 	at := seller.find(b.License)
-	switch {
-	case at < 0:
+	if at < 0 {
 		return refuse(ReasonLicenseUnknown)
-	case license.Price > b.Limit:
-		return beyond(ReasonPriceRose, license.Price, max(b.Limit, 0))
-	case license.Price > buyer.holder.Balance:
-		return beyond(ReasonBalance, license.Price, buyer.holder.Balance)
 	}
 
-	buyer.holder.Balance -= license.Price
-	seller.holder.Balance += license.Price
-	st.outcome.Paid = license.Price
-	st.outcome.License = b.License
+	license := seller.licenses[at]
+	units := cmp.Or(b.Quantity, license.Quantity)
+	cost := license.cost(units, st.now)
+	switch {
+	case units > license.Quantity:
+		return beyond(ReasonLicenseSmaller, units, license.Quantity)
+	case cost > b.Limit:
+		return beyond(ReasonPriceRose, cost, max(b.Limit, 0))
+	case cost > buyer.holder.Balance:
+		return beyond(ReasonBalance, cost, buyer.holder.Balance)
+	}
 
-	seller.licenses = append(seller.licenses[:at], seller.licenses[at+1:]...)
-	seller.updateRecord()
+	buyer.holder.Balance -= cost
+	seller.holder.Balance += cost
+
+	if units == license.Quantity {
+		seller.remove(at)
+	} else {
+		st.shrink(seller, license, units)
+		license.Number = st.head.Next
+		license.IssuedMillis = st.now
+		st.head.Next++
+		st.head.Licenses++
+	}
+
+	license.Quantity = units
 	license.Price = b.Price
+	license.Raise = 0
 	license.DeclaredMillis = st.now
 	st.give(buyer, license)
-	return st.admit(buyer, before, len(seller.licenses) == 0)
+
+	st.outcome.Paid = cost
+	st.outcome.License = license.Number
+	st.outcome.Seller = seller.holder.Owner
+	return nil
 }
 
 func (r Release) apply(s *step, by Actor) error {
@@ -268,8 +292,7 @@ func (r Release) apply(s *step, by Actor) error {
 		return err
 	}
 	s.drop(&a.licenses[at])
-	a.licenses = append(a.licenses[:at], a.licenses[at+1:]...)
-	a.updateRecord()
+	a.remove(at)
 	s.outcome.License = r.License
 	return nil
 }

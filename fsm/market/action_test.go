@@ -35,7 +35,7 @@ func bootstrap(t testing.TB, rules market.Rules) *market.Market {
 	return m
 }
 
-func by(owner string) market.Actor { return market.Actor{Owner: owner, Ihsan: 1} }
+func by(owner string) market.Actor { return market.Actor{Owner: owner} }
 
 // must applies an action that the market has to accept.
 func must(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) market.StepResult {
@@ -58,8 +58,8 @@ func epoch(t testing.TB, m *market.Market, now int64) market.Settlement {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.After.Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("after an epoch the Gini is %v", s.After.Float64())
+	if s.After.Gate.Exceeds(market.GiniLimitPercent) {
+		t.Fatalf("after an epoch the Gini is %v", s.After.Gate.Float64())
 	}
 	if err := m.Audit(); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestLifeOfALicense(t *testing.T) {
 	if o.Tax != credit/2 || m.Head().Pot != credit/2 {
 		t.Errorf("tax %d, pot %d", o.Tax, m.Head().Pot)
 	}
-	if units, err := m.Units(start+hour/2, "ann", market.GPU); err != nil || units != 3 {
+	if units, err := m.Units(start+hour/2, "ann"); err != nil || units[market.GPU] != 3 {
 		t.Errorf("ann may use %d units (%v)", units, err)
 	}
 
@@ -124,7 +124,7 @@ func TestLifeOfALicense(t *testing.T) {
 	}
 
 	must(t, m, start+hour, by("ben"), market.Release{License: o.License})
-	if h := m.Head(); h.Issued[market.GPU] != 0 || m.Gini().Holders() != 0 {
+	if h := m.Head(); h.Issued[market.GPU] != 0 || m.Head().Holders != 0 {
 		t.Errorf("after the release: %+v", h)
 	}
 
@@ -150,18 +150,18 @@ func TestLapseAndRevocation(t *testing.T) {
 	must(t, m, start+hour-1, by("careful"), market.Reassess{License: 2, Price: 10 * credit})
 	lapses := int64(start + market.LapseMillis)
 	for _, c := range []struct{ now, idle, poor int64 }{{lapses - 1, 1, 0}, {lapses, 0, 0}} {
-		if units, err := m.Units(c.now, "idle", market.CPU); err != nil || units != c.idle {
+		if units, err := m.Units(c.now, "idle"); err != nil || units[market.CPU] != c.idle {
 			t.Errorf("the idle one may use %d units (%v), want %d", units, err, c.idle)
 		}
-		if units, err := m.Units(c.now, "poor", market.CPU); err != nil || units != c.poor {
+		if units, err := m.Units(c.now, "poor"); err != nil || units[market.CPU] != c.poor {
 			t.Errorf("the poor one may use %d units (%v), want %d", units, err, c.poor)
 		}
 	}
 
 	// All 24 missed epochs are settled together.
 	s := epoch(t, m, lapses)
-	if s.Epochs != 24 || s.Lapsed != 1 || s.Revoked != 1 || m.Gini().Holders() != 1 || m.Head().Issued[market.CPU] != 1 {
-		t.Errorf("%+v, %d holders", s, m.Gini().Holders())
+	if s.Epochs != 24 || s.Lapsed != 1 || s.Revoked != 1 || m.Head().Holders != 1 || m.Head().Issued[market.CPU] != 1 {
+		t.Errorf("%+v, %d holders", s, m.Head().Holders)
 	}
 	if got := balance(t, m, "poor"); got != 0 {
 		t.Errorf("the poor one owed more than it had, and has %d", got)
@@ -182,7 +182,7 @@ func TestRefusals(t *testing.T) {
 		actor  market.Actor
 		action market.Action
 	}{
-		{market.ReasonIhsan, pci.RejectIhsanBelowMin, market.Actor{Owner: "ann", Ihsan: 0.9499}, issue},
+		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Quantity: -1, Price: credit}},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, by(""), issue},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, by(long), issue},
 		{market.ReasonOwner, pci.RejectADLInvalidTx, market.Actor{}, market.Grant{To: long, Amount: credit}},
@@ -242,29 +242,25 @@ func TestRefusals(t *testing.T) {
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: credit - 1}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: -credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, market.Actor{}, market.Grant{To: "cid", Amount: 0}},
-		{market.ReasonFloor, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: 1428571}}, // a quarter of the mean is 10/7 credits
-		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Reassess{License: 0, Price: 60 * credit}},
-		{
-			market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"),
-			market.Buy{License: 1, Limit: 10 * credit, Price: 10 * credit},
-		},
+		{market.ReasonLicenseSmaller, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Quantity: 2, Price: credit}},
+		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), gpus(45)},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
-			m := bootstrap(t, plenty())
+			m := bootstrap(t, scarce(64))
 			for _, owner := range []string{"ann", "ben"} {
 				grant(t, m, start, owner, 60)
 				must(t, m, start, by(owner), issue)
 			}
 
 			head := m.Head()
-			gini := m.Gini()
+			gini := m.HighestInequality()
 			ann := balance(t, m, "ann")
 			_, err := m.Apply(start+hour-1, c.actor, c.action)
 			wantRefused(t, err, c.reason)
 			if c.reason.Code() != c.code || c.reason.Sentence() == "" {
 				t.Errorf("code %v, sentence %q", c.reason.Code(), c.reason.Sentence())
 			}
-			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.Gini() != gini || balance(t, m, "ann") != ann {
+			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestInequality() != gini || balance(t, m, "ann") != ann {
 				t.Error("a refused step has changed something")
 			}
 			if err := m.Audit(); err != nil {
@@ -283,7 +279,7 @@ func TestEdges(t *testing.T) {
 	m := bootstrap(t, plenty())
 	name := strings.Repeat("x", market.OwnerBytesMax)
 	grant(t, m, start, name, 1_000_000)
-	must(t, m, start, market.Actor{Owner: name, Ihsan: market.IhsanMin}, market.Issue{Quantity: 1, Price: credit})
+	must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
 	for i := 1; i < market.LicensesMax; i++ {
 		must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
 	}
@@ -300,82 +296,6 @@ func TestEdges(t *testing.T) {
 	if err := m.Audit(); err != nil {
 		t.Error(err)
 	}
-
-	// Exactly a quarter of the mean: the others declare 10 each, and 4·v·3 ≥ 20+v.
-	m = bootstrap(t, plenty())
-	for _, owner := range []string{"a", "b", "c"} {
-		grant(t, m, start, owner, 100)
-	}
-
-	must(t, m, start, by("a"), market.Issue{Quantity: 1, Price: 10 * credit})
-	must(t, m, start, by("b"), market.Issue{Quantity: 1, Price: 10 * credit})
-	least, sure := m.Admission()
-	if least != 1818182 || sure != 10*credit {
-		t.Errorf("admission from %d to %d", least, sure)
-	}
-
-	_, err = m.Apply(start, by("c"), market.Issue{Quantity: 1, Price: least - 1})
-	wantRefused(t, err, market.ReasonFloor)
-	must(t, m, start, by("c"), market.Issue{Quantity: 1, Price: least})
-}
-
-// TestGiniGate checks that a refusal needs all three conditions of the gate.
-func TestGiniGate(t *testing.T) {
-	m := bootstrap(t, plenty())
-	declare := func(owner string, credits int64) {
-		grant(t, m, start, owner, 1000)
-		must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: credits * credit})
-	}
-	declare("a", 100)
-	declare("b", 100)
-	declare("c", 28) // less than about 25 would be below the floor
-	declare("d", 28)
-	declare("e", 28)
-
-	// The coefficient rises and the owner ends above the mean, but the limit is not exceeded: allowed.
-	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 110 * credit})
-	if m.Gini().Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("the Gini is %v", m.Gini().Float64())
-	}
-
-	// The coefficient rises above the limit, and the owner ends above the mean: refused.
-	_, err := m.Apply(start, by("a"), market.Reassess{License: 0, Price: 160 * credit})
-	wantRefused(t, err, market.ReasonGini)
-
-	// The coefficient rises above the limit, but the newcomer ends below the mean: allowed.
-	for i := range 4 {
-		least, _ := m.Admission()
-		owner := fmt.Sprintf("small %d", i)
-		grant(t, m, start, owner, 100)
-		must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: least})
-	}
-
-	if !m.Gini().Exceeds(market.GiniLimitPercent) {
-		t.Fatalf("the Gini is %v", m.Gini().Float64())
-	}
-
-	// The coefficient is above the limit and the owner ends above the mean, but the coefficient falls: allowed.
-	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 105 * credit})
-
-	// The coefficient is above the limit and rises, and the owner ends above the mean: refused.
-	_, err = m.Apply(start, by("a"), market.Reassess{License: 0, Price: 106 * credit})
-	wantRefused(t, err, market.ReasonGini)
-
-	// The epoch brings the coefficient within its limit, and lowers values no more than necessary.
-	s := epoch(t, m, start+hour)
-	if s.Lowered != 2 || s.Cap == 0 || s.After.Millionths() < 349_999 {
-		t.Errorf("the epoch settled %+v, want two holders lowered just to the Gini limit", s)
-	}
-}
-
-// TestSoleHolderCanBeReplaced checks that a newcomer can replace the only holder, although the seller still counts for
-// the coefficient.
-func TestSoleHolderCanBeReplaced(t *testing.T) {
-	m := bootstrap(t, plenty())
-	grant(t, m, start, "first", 100)
-	grant(t, m, start, "second", 100)
-	must(t, m, start, by("first"), market.Issue{Quantity: 1, Price: 20 * credit})
-	must(t, m, start, by("second"), market.Buy{License: 0, Limit: 20 * credit, Price: 50 * credit})
 }
 
 func TestOrderOfEpochsAndTime(t *testing.T) {

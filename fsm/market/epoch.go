@@ -1,24 +1,18 @@
 package market
 
-import (
-	"fmt"
-	"slices"
-)
+import "fmt"
 
 // Settlement is the result of an epoch. Amounts are in micro-credits.
 type Settlement struct {
-	Epochs  int64 // number of epochs that this one settles
-	Tax     int64 // collected now
-	PaidOut int64 // to all holders together
-	Each    int64 // to each holder
-	Lapsed  int64 // licenses that were not reassessed in time, or were removed to lower a holder's value
-	Revoked int64 // licenses whose tax could not be paid
-	Floor   int64 // lower declared values were raised to this
-	Lifted  int64 // holders whose value was raised
-	Cap     int64 // higher declared values were lowered to this; 0 if the Gini coefficient was within its limit
-	Lowered int64 // holders whose value was lowered
-	Before  Gini  // after removing licenses that lapsed or were revoked
-	After   Gini
+	Epochs  int64      // number of epochs that this one settles
+	Tax     int64      // collected now
+	PaidOut int64      // to all holders together
+	Each    int64      // to each holder
+	Lapsed  int64      // licenses that were not reassessed in time
+	Revoked int64      // licenses whose tax could not be paid
+	Freed   int64      // units that were taken from the largest holders, of all resources together
+	Before  Inequality // the highest among the resources, after removing licenses that lapsed or were revoked
+	After   Inequality
 }
 
 // Due reports whether an epoch has ended since the last settlement.
@@ -29,9 +23,8 @@ func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMi
 // Epoch settles all epochs that have ended, in O(n log n) for n holders:
 //
 //  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
-//  2. It raises declared values below a quarter of the mean.
-//  3. It lowers declared values above a cap, the highest one that keeps the Gini coefficient within its limit.
-//  4. It pays out the tax since the last epoch in equal parts. The remainder stays for the next time.
+//  2. For each resource, it frees the units above the highest cap that keeps the Gini coefficient within its limit.
+//  3. It pays out the tax since the last epoch in equal parts. The remainder stays for the next time.
 //
 // The errors are [ErrEpoch] if no epoch is due, [ErrTime], [ErrRecords] and those of the store.
 func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
@@ -52,7 +45,13 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 		st.settle(a)
 	}
 
-	st.level(&result)
+	held := st.holdings()
+	m.values = held.values()
+	result.Before = m.HighestInequality()
+	for resource := range ResourceCount {
+		result.Freed += st.level(resource, held[resource])
+	}
+
 	st.payOut(&result)
 	result.Tax = st.outcome.Tax
 	result.Lapsed = int64(len(st.outcome.Lapsed))
@@ -61,84 +60,59 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 		return Settlement{}, m.breaks(fmt.Errorf("%w: an epoch would create or destroy credits", ErrRecords))
 	}
 
-	m.values = valuesOf(st.sorted())
-	result.After = m.values.gini
+	m.values = st.holdings().values()
+	result.After = m.HighestInequality()
 	return result, st.commit()
 }
 
-// sorted returns the declared values of all holders in ascending order.
-func (s *step) sorted() []int64 {
-	var values []int64
+func (s *step) holdings() *holdings {
+	var held holdings
 	for _, a := range s.accounts {
-		if len(a.licenses) > 0 {
-			values = append(values, a.holder.Value)
-		}
+		held.add(&a.holder)
 	}
-	slices.Sort(values)
-	return values
+	return &held
 }
 
-// level raises and lowers declared values. It raises first, because that lowers the coefficient, so that less must be
-// cut off.
-func (s *step) level(result *Settlement) {
-	values := s.sorted()
-	before := spreadOf(values)
-	if len(values) == 0 {
-		return
+// level frees the units of a resource above its cap, and returns their number. sorted has the units of each holder.
+func (s *step) level(resource Resource, sorted []int64) (freed int64) {
+	if len(sorted) == 0 {
+		return 0
 	}
 
-	result.Before = before.capped(values[len(values)-1])
-	result.Floor = before.floor()
-	for i, v := range values {
-		values[i] = max(v, result.Floor)
-	}
-
-	lifted := spreadOf(values)
-	height, needed := lifted.cap()
-	if needed {
-		result.Cap = height
-	}
-
+	held := spreadOf(sorted)
+	height := held.cap(s.m.rules.Capacity[resource])
 	for _, a := range s.accounts {
-		switch value := a.holder.Value; {
-		case len(a.licenses) == 0:
-			// The account lost all its licenses in this settlement, so it has no value to level.
-		case value < result.Floor:
-			s.setValue(a, result.Floor)
-			result.Lifted++
-		case value > height:
-			s.setValue(a, height)
-			result.Lowered++
+		if excess := a.holder.Units[resource] - height; excess > 0 {
+			s.free(a, resource, excess)
+			freed += excess
 		}
 	}
+	return freed
 }
 
-// setValue changes an account's prices so that they sum to total. If the total is too low for all licenses, the latest
-// ones lapse. The remaining licenses are not reassessed by this, so they lapse as before.
-func (s *step) setValue(a *account, total int64) {
-	fit := min(len(a.licenses), int(total/Credit))
-	for i := len(a.licenses) - 1; i >= fit; i-- {
-		s.outcome.Lapsed = append(s.outcome.Lapsed, a.licenses[i].Number)
-		s.drop(&a.licenses[i])
-	}
+// free returns some of an account's units to the market without compensation, newest license first.
+func (s *step) free(a *account, resource Resource, units int64) {
+	for at := len(a.licenses) - 1; units > 0; at-- {
+		license := a.licenses[at]
+		if license.Resource != resource {
+			continue
+		}
 
-	a.licenses = a.licenses[:fit]
-	redeclare(a.licenses, total)
-	for _, l := range a.licenses {
-		s.writes = append(s.writes, write{license: l})
+		if units < license.Quantity {
+			s.shrink(a, license, units)
+			s.head.Issued[resource] -= units
+			return
+		}
+
+		s.drop(&license)
+		a.remove(at)
+		units -= license.Quantity
 	}
-	a.updateRecord()
 }
 
 func (s *step) payOut(result *Settlement) {
-	var holders int64
-	for _, a := range s.accounts {
-		if len(a.licenses) > 0 {
-			holders++
-		}
-	}
-
-	if holders == 0 {
+	holders, _ := s.totals()
+	if holders <= 0 {
 		return
 	}
 

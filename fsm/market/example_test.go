@@ -18,7 +18,7 @@ func Example() {
 		return
 	}
 
-	lab, shop := market.Actor{Owner: "lab", Ihsan: 0.97}, market.Actor{Owner: "shop", Ihsan: 0.96}
+	lab, shop := market.Actor{Owner: "lab"}, market.Actor{Owner: "shop"}
 	for _, step := range []struct {
 		by     market.Actor
 		action market.Action
@@ -28,7 +28,7 @@ func Example() {
 		{lab, market.Issue{Resource: market.GPU, Quantity: 4, Price: 20 * market.Credit}},
 		{lab, market.Issue{Resource: market.GPU, Quantity: 2, Price: 10 * market.Credit}},
 		{shop, market.Buy{License: 0, Limit: 20 * market.Credit, Price: 24 * market.Credit}},
-		{lab, market.Reassess{License: 1, Price: 500 * market.Credit}}, // too much for one of two holders
+		{lab, market.Issue{Resource: market.GPU, Quantity: 4, Price: 20 * market.Credit}}, // too much for one of two holders
 	} {
 		_, err := m.Apply(0, step.by, step.action)
 		var refusal *market.RefusedError
@@ -46,16 +46,16 @@ func Example() {
 		return
 	}
 
-	units, err := m.Units(market.EpochMillis, "shop", market.GPU)
+	units, err := m.Units(market.EpochMillis, "shop")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	fmt.Printf("tax %d micro-credits, %d to each of %d holders; Gini %.4f; the shop may use %d gpu\n",
-		settled.Tax, settled.Each, settled.After.Holders(), settled.After.Float64(), units)
+		settled.Tax, settled.Each, m.Head().Holders, settled.After.Gate.Float64(), units[market.GPU])
 	// Output:
 	// refused: gini-exceeded
-	// tax 1700000 micro-credits, 850000 to each of 2 holders; Gini 0.2059; the shop may use 4 gpu
+	// tax 1700000 micro-credits, 850000 to each of 2 holders; Gini 0.2667; the shop may use 4 gpu
 }
 
 // A Gini coefficient is an exact ratio of integers.

@@ -14,11 +14,3 @@ func (m *Market) Holder(owner string) (Holder, bool, error) {
 	h.Licenses = slices.Clone(h.Licenses)
 	return h, found, nil
 }
-
-// Mean returns the mean of the values in micro-credits, rounded down; 0 without holders.
-func (g Gini) Mean() int64 {
-	if g.holders == 0 {
-		return 0
-	}
-	return g.total / g.holders
-}

@@ -1,65 +1,54 @@
 package market
 
-// gini returns the coefficient with the step's changes so far.
-func (s *step) gini() (Gini, error) {
+// gini returns the gate's coefficient of a resource with the step's changes so far.
+func (s *step) gini(resource Resource) (Gini, error) {
 	if err := s.updateValues(); err != nil {
 		return Gini{}, err
 	}
-	return s.m.values.gini, nil
+	return s.m.Inequality(resource).Gate, nil
 }
 
-// baseline is the situation before a step, after its accounts were settled.
-type baseline struct {
-	gini     Gini
-	newcomer bool // the gainer held no license
-}
-
-func (s *step) baseline(gainer *account) (baseline, error) {
-	g, err := s.gini()
-	return baseline{gini: g, newcomer: len(gainer.licenses) == 0}, err
-}
-
-// admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no
-// license left.
-//
-// Such a seller still counts as a holder with value 0; otherwise buying others out would look like more equality. The
-// exception is the mean for newcomers: a newcomer takes the seller's place, and could otherwise never enter a market
-// with one holder.
-func (s *step) admit(gainer *account, before baseline, emptied bool) error {
-	value := gainer.holder.Value
+// checkLimits refuses a step after which an account or the market is too large.
+func (s *step) checkLimits(gainer *account) error {
+	holders, _ := s.totals()
 	switch {
-	case value > ValueMax:
+	case gainer.holder.Value > ValueMax:
 		return refuse(ReasonValueMax)
 	case len(gainer.licenses) > LicensesMax:
 		return refuse(ReasonLicensesMax)
+	case s.head.Licenses > LicensesTotalMax:
+		return refuse(ReasonLicensesTotalMax)
+	case holders > HoldersMax:
+		return refuse(ReasonHoldersMax)
 	}
+	return nil
+}
 
-	after, err := s.gini()
-	if err != nil {
+// admit is the gate for a step that gave units of a resource to an account. before is the coefficient before the step,
+// after its accounts were settled. emptied reports whether a seller has no unit of the resource left.
+func (s *step) admit(gainer *account, resource Resource, before Gini, emptied bool) error {
+	if err := s.checkLimits(gainer); err != nil {
+		return err
+	}
+	if err := s.updateValues(); err != nil {
 		return err
 	}
 
-	// counted includes an emptied seller, with value 0. mean is the distribution whose mean the gainer is compared
-	// with.
-	counted := after
+	// A first unit always passes, so that nobody is locked out.
+	units := gainer.holder.Units[resource]
+	if units == 1 {
+		return nil
+	}
+
+	// An emptied seller still counts. Otherwise buying others out would look like more equality.
+	held := s.m.values[resource].gini
 	if emptied {
-		counted = after.withZero()
+		held = held.withZero()
 	}
 
-	mean := counted
-	if before.newcomer {
-		mean = after
+	after := held.OfCapacity(s.m.rules.Capacity[resource])
+	if after.aboveMean(units) && after.Exceeds(GiniLimitPercent) && after.Compare(before) > 0 {
+		return beyond(ReasonGini, after.Millionths(), GiniLimitPercent*10_000)
 	}
-
-	switch {
-	case after.holders > HoldersMax:
-		return refuse(ReasonHoldersMax)
-	case after.belowFloor(value):
-		return beyond(ReasonFloor, value, after.floorFor(value))
-	case counted.Compare(before.gini) > 0 && counted.Exceeds(GiniLimitPercent) && mean.aboveMean(value):
-		// The step raises inequality, ends above the limit, and favors a holder above the mean.
-		return beyond(ReasonGini, counted.Millionths(), GiniLimitPercent*10_000)
-	}
-
 	return nil
 }

@@ -45,7 +45,7 @@ func unsigned(n int64) uint64 { return uint64(n) } //nolint:gosec // never negat
 // Holders returns the number of values.
 func (g Gini) Holders() int64 { return g.holders }
 
-// Total returns the sum of the values in micro-credits.
+// Total returns the sum of the values.
 func (g Gini) Total() int64 { return g.total }
 
 func (g Gini) flat() bool { return g.holders < 2 || g.total == 0 }
@@ -106,14 +106,31 @@ func (g Gini) aboveMean(value int64) bool {
 	return product(unsigned(value), unsigned(g.holders)).compare(uint128{lo: unsigned(g.total)}) > 0
 }
 
-// belowFloor reports whether a value is below the mean divided by FloorDivisor.
-func (g Gini) belowFloor(value int64) bool {
-	return product(unsigned(value), unsigned(g.holders)*FloorDivisor).compare(uint128{lo: unsigned(g.total)}) < 0
+// OfCapacity turns the coefficient of the holders' units into the one that the gate limits. Free units count as shared
+// equally, so that small holders do not keep others from units that nobody uses. One newcomer without units counts too,
+// so that a sole holder does not look like equality.
+func (g Gini) OfCapacity(capacity int64) Gini {
+	g = g.withZero()
+
+	// A document may have lowered the capacity below the licensed units.
+	g.total = max(g.total, capacity)
+
+	// A single unit cannot be shared, so no epoch could restore the limit.
+	if g.total == 1 {
+		g.differences = uint128{}
+	}
+	return g
 }
 
-// floorFor returns the lowest value that the holder of a value could declare instead. A higher value also raises the
-// mean.
-func (g Gini) floorFor(value int64) int64 {
-	divisor := g.holders*FloorDivisor - 1
-	return (g.total - value + divisor - 1) / divisor
+// Inequality has the two Gini coefficients of a resource, or the highest of each among several resources.
+type Inequality struct {
+	Gate     Gini // what the gate limits; see [Gini.OfCapacity]
+	Holdings Gini // the plain coefficient of the holders' units, which has no limit
+}
+
+func higher(a, b Gini) Gini {
+	if b.Compare(a) > 0 {
+		return b
+	}
+	return a
 }

@@ -11,14 +11,14 @@ import (
 )
 
 func drawValues(t *rapid.T, most int) []int64 {
-	largest := rapid.SampledFrom([]int64{Credit + 3, 20 * Credit, ValueMax}).Draw(t, "largest")
+	largest := rapid.SampledFrom([]int64{1, 4, 200, LicensesMax * QuantityMax}).Draw(t, "largest")
 	n := rapid.IntRange(1, most).Draw(t, "holders")
 	r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 	values := make([]int64, n)
 	for i := range values {
-		values[i] = Credit + r.Int64N(largest-Credit+1)
+		values[i] = 1 + r.Int64N(largest)
 		if r.IntN(4) == 0 {
-			values[i] = Credit
+			values[i] = 1
 		}
 	}
 
@@ -34,7 +34,7 @@ func cut(values []int64, height int64) []int64 {
 	return cut
 }
 
-// TestCapIsTheLargest checks that the cap keeps the limit, and that a cap higher by one micro-credit does not.
+// TestCapIsTheLargest checks that the cap keeps the limit, and that a cap higher by one unit does not.
 func TestCapIsTheLargest(t *testing.T) {
 	needed := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -47,19 +47,17 @@ func TestCapIsTheLargest(t *testing.T) {
 			}
 		}
 
-		height, cutting := s.cap()
-		if dumbGini(cut(values, height)).Exceeds(GiniLimitPercent) {
-			t.Fatalf("at the cap %d the Gini is %v", height, dumbGini(cut(values, height)).Float64())
+		capacity := rapid.Int64Range(0, 2*dumbGini(values).total).Draw(t, "capacity")
+		height := s.cap(capacity)
+		if g := dumbGini(cut(values, height)).OfCapacity(capacity); height < 1 || g.Exceeds(GiniLimitPercent) {
+			t.Fatalf("at the cap %d the Gini is %v", height, g.Float64())
 		}
-		if cutting != dumbGini(values).Exceeds(GiniLimitPercent) {
-			t.Fatalf("cutting is %v for a Gini of %v", cutting, dumbGini(values).Float64())
-		}
-		if !cutting {
+		if height == values[len(values)-1] {
 			return
 		}
 
 		needed++
-		if !dumbGini(cut(values, height+1)).Exceeds(GiniLimitPercent) {
+		if !dumbGini(cut(values, height+1)).OfCapacity(capacity).Exceeds(GiniLimitPercent) {
 			t.Fatalf("a cap of %d would do, and it is %d", height+1, height)
 		}
 	})
@@ -67,64 +65,6 @@ func TestCapIsTheLargest(t *testing.T) {
 	if needed == 0 {
 		t.Error("no market needed a cap")
 	}
-}
-
-// TestFloorIsTheLeast compares the floor with its definition, and checks that raising values never raises the
-// coefficient.
-func TestFloorIsTheLeast(t *testing.T) {
-	needed := 0
-	rapid.Check(t, func(t *rapid.T) {
-		values := drawValues(t, 60)
-		s := spreadOf(values)
-		enough := func(height int64) bool {
-			lifted := make([]int64, len(values))
-			for i, v := range values {
-				lifted[i] = max(v, height)
-			}
-			if dumbGini(lifted).Compare(dumbGini(values)) > 0 {
-				t.Fatalf("lifting to %d raises the Gini", height)
-			}
-			return !dumbGini(lifted).belowFloor(height)
-		}
-
-		height := s.floor()
-		if !enough(height) || height > 0 && enough(height-1) {
-			t.Fatalf("the floor %d is not the least that does", height)
-		}
-		if height > values[0] {
-			needed++
-		}
-	})
-
-	if needed == 0 {
-		t.Error("no holder was below a floor")
-	}
-}
-
-func TestRedeclare(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		n := rapid.IntRange(1, LicensesMax).Draw(t, "licenses")
-		licenses := make([]License, n)
-		var was, value int64
-		for i := range licenses {
-			licenses[i].Price = Credit + rapid.SampledFrom([]int64{0, 1, 7, Credit, ValueMax / LicensesMax / 2}).Draw(t, "price")
-			value += licenses[i].Price
-		}
-
-		total := rapid.Int64Range(int64(n)*Credit, value).Draw(t, "total")
-		before := slices.Clone(licenses)
-		redeclare(licenses, total)
-		for i := range licenses {
-			was += licenses[i].Price
-			if licenses[i].Price < Credit || licenses[i].Price > before[i].Price {
-				t.Fatalf("license %d goes from %d to %d", i, before[i].Price, licenses[i].Price)
-			}
-		}
-
-		if was != total {
-			t.Fatalf("prices sum to %d, want %d", was, total)
-		}
-	})
 }
 
 func TestTax(t *testing.T) {
@@ -184,7 +124,7 @@ func TestUint128(t *testing.T) {
 	})
 }
 
-// TestHoldersMax fills only the values in memory instead of 2^17 records, because the gate reads nothing else.
+// TestHoldersMax sets only the count in the head instead of writing 2^17 records, because the gate reads nothing else.
 func TestHoldersMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
@@ -193,25 +133,17 @@ func TestHoldersMax(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	values := make([]int64, HoldersMax-1)
-	for i := range values {
-		values[i] = ValueMax
-	}
-
-	m.values = valuesOf(values)
-	if _, err := m.Apply(0, Actor{Owner: "last", Ihsan: 1}, Issue{CPU, 1, ValueMax}); err != nil {
+	m.head.Holders = HoldersMax - 1
+	if _, err := m.Apply(0, Actor{Owner: "last"}, Issue{CPU, 1, ValueMax}); err != nil {
 		t.Fatalf("holder %d: %v", HoldersMax, err)
 	}
-	if g := m.Gini(); g.Float64() != 0 || g.Total() != HoldersMax*ValueMax {
-		t.Errorf("the Gini of a full market of equals is %v, its value %d", g.Float64(), g.Total())
-	}
 
-	before := m.Gini()
-	_, err = m.Apply(0, Actor{Owner: "one more", Ihsan: 1}, Issue{CPU, 1, ValueMax})
+	before := m.Inequality(CPU)
+	_, err = m.Apply(0, Actor{Owner: "one more"}, Issue{CPU, 1, ValueMax})
 	if refusal, ok := err.(*RefusedError); !ok || refusal.Reason != ReasonHoldersMax { //nolint:errorlint // the documentation promises this type
 		t.Errorf("holder %d: %v", HoldersMax+1, err)
 	}
-	if m.Gini() != before {
+	if m.Inequality(CPU) != before {
 		t.Error("a refused step moved the Gini")
 	}
 }
@@ -226,7 +158,7 @@ func TestLicensesTotalMax(t *testing.T) {
 
 	m.head.Licenses = LicensesTotalMax - 1
 	for i, want := range []Reason{"", ReasonLicensesTotalMax} {
-		_, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Issue{CPU, 1, Credit})
+		_, err := m.Apply(0, Actor{Owner: "one"}, Issue{CPU, 1, Credit})
 		var refusal *RefusedError
 		errors.As(err, &refusal)
 		if want == "" && err != nil || want != "" && (refusal == nil || refusal.Reason != want) {
@@ -234,7 +166,7 @@ func TestLicensesTotalMax(t *testing.T) {
 		}
 	}
 
-	if _, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Release{0}); err != nil || m.head.Licenses != LicensesTotalMax-1 {
+	if _, err := m.Apply(0, Actor{Owner: "one"}, Release{0}); err != nil || m.head.Licenses != LicensesTotalMax-1 {
 		t.Errorf("%d licenses after one was released: %v", m.head.Licenses, err)
 	}
 }

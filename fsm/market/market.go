@@ -26,8 +26,8 @@ type Market struct {
 	store  Store
 	rules  Rules
 	head   Head
-	values values // declared value of each holder; derived from the records
-	broken error  // why the market must be opened again
+	values [ResourceCount]values // units of each holder; derived from the records
+	broken error                 // why the market must be opened again
 }
 
 // Bootstrap creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors
@@ -80,31 +80,28 @@ func Open(store Store, rules Rules) (*Market, error) {
 	}
 
 	m := &Market{store: store, rules: rules, head: head.clone()}
-	var values []int64
+	var held holdings
 	err = store.Holders(func(h Holder) error {
-		if len(h.Licenses) > 0 {
-			values = append(values, h.Value)
+		validValue := len(h.Licenses) == 0 || (h.Value >= Credit && h.Value <= ValueMax)
+		validUnits := slices.Min(h.Units[:]) >= 0 && slices.Max(h.Units[:]) <= LicensesMax*QuantityMax
+		if !validValue || !validUnits {
+			return fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 		}
+
+		held.add(&h)
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("market: read the holders: %w", err)
 	}
 
-	slices.Sort(values)
-	n := len(values)
-	outOfRange := n > 0 && (values[0] < Credit || values[n-1] > ValueMax)
-	if n > HoldersMax || outOfRange {
-		return nil, fmt.Errorf("%w: %d holders declare %d to %d micro-credits", ErrRecords, n, values[0], values[n-1])
-	}
-
-	m.values = valuesOf(values)
+	m.values = held.values()
 	return m, nil
 }
 
-// Adopt applies new rules. Prices and capacities affect new licenses only; a smaller capacity does not end existing
-// ones. A change of the supply goes to or comes from the treasury, which must hold enough. The errors are [ErrRules],
-// [ErrTime] and those of the store.
+// Adopt applies new rules. Prices affect new licenses only. A smaller capacity ends no license, but it raises the Gini
+// coefficient, so the next epoch may free units. A change of the supply goes to or comes from the treasury, which must
+// hold enough. The errors are [ErrRules], [ErrTime] and those of the store.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkTime(nowMillis); err != nil {
 		return err
@@ -156,19 +153,22 @@ func (m *Market) Head() Head { return m.head.clone() }
 // Rules returns the rules in force.
 func (m *Market) Rules() Rules { return m.rules }
 
-// Gini returns the current Gini coefficient of declared value per holder.
-func (m *Market) Gini() Gini { return m.values.gini }
+// Inequality returns the current Gini coefficients of a resource.
+func (m *Market) Inequality(resource Resource) Inequality {
+	held := m.values[resource].gini
+	return Inequality{Gate: held.OfCapacity(m.rules.Capacity[resource]), Holdings: held}
+}
 
-// Admission returns which total value a newcomer can declare in any case, in micro-credits: at least least, and at most
-// sure, the mean. Whether more passes the gate depends on the Gini coefficient.
-func (m *Market) Admission() (least, sure int64) {
-	g := m.values.gini
-	if g.holders == 0 {
-		return Credit, ValueMax
+// HighestInequality returns the highest of each coefficient. The two may belong to different resources.
+func (m *Market) HighestInequality() Inequality {
+	var highest Inequality
+	for resource := range ResourceCount {
+		if one := m.Inequality(resource); one.Holdings.holders > 0 {
+			highest.Gate = higher(highest.Gate, one.Gate)
+			highest.Holdings = higher(highest.Holdings, one.Holdings)
+		}
 	}
-	// With the newcomer: FloorDivisor·v·(n+1) ≥ total+v.
-	share := FloorDivisor*(g.holders+1) - 1
-	return max(Credit, (g.total+share-1)/share), g.total / g.holders
+	return highest
 }
 
 // License returns a license after the last step, and false if there is none. It may have lapsed since.
@@ -180,28 +180,21 @@ func (m *Market) License(number int64) (License, bool, error) {
 	return l, found, nil
 }
 
-// Units returns how many units of a resource an owner may use at a log time. Licenses that have lapsed by then, or
+// Units returns how many units of each resource an owner may use at a log time. Licenses that have lapsed by then, or
 // whose tax cannot be paid, do not count. The errors are [ErrTime] and those of the store.
-func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64, error) {
+func (m *Market) Units(nowMillis int64, owner string) (units [ResourceCount]int64, err error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {
-		return 0, err
+		return units, err
 	}
 
 	a, err := s.load(owner)
 	if err != nil {
-		return 0, err
+		return units, err
 	}
 
 	s.settle(a)
-	var units int64
-	for _, l := range a.licenses {
-		if l.Resource == resource {
-			units += l.Quantity
-		}
-	}
-
-	return units, nil
+	return a.holder.Units, nil
 }
 
 // auditHolder checks a holder's record against its licenses. It adds their units to issued, by resource.
@@ -215,6 +208,7 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 	}
 
 	var value int64
+	var units [ResourceCount]int64
 	for _, number := range holder.Licenses {
 		license, found, err := m.License(number)
 		if err != nil {
@@ -226,9 +220,14 @@ func (m *Market) auditHolder(holder Holder, issued []int64) error {
 			return fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, holder.Owner, number, license)
 		}
 		value += license.Price
+		units[license.Resource] += license.Quantity
 		issued[license.Resource] += license.Quantity
 	}
 
+	if units != holder.Units {
+		return fmt.Errorf("%w: the units of holder %q sum to %v, but its record says %v",
+			ErrRecords, holder.Owner, units, holder.Units)
+	}
 	if value != holder.Value {
 		return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d",
 			ErrRecords, holder.Owner, value, holder.Value)
@@ -245,8 +244,8 @@ func (m *Market) Audit() error {
 
 	credits := m.head.Treasury + m.head.Pot
 	issued := make([]int64, ResourceCount)
-	licenses := int64(0)
-	var values []int64
+	var licenses, holders, declared int64
+	var held holdings
 	err := m.store.Holders(func(h Holder) error {
 		if err := m.auditHolder(h, issued); err != nil {
 			return err
@@ -254,8 +253,10 @@ func (m *Market) Audit() error {
 
 		credits += h.Balance
 		licenses += int64(len(h.Licenses))
+		declared += h.Value
+		held.add(&h)
 		if len(h.Licenses) > 0 {
-			values = append(values, h.Value)
+			holders++
 		}
 		return nil
 	})
@@ -269,9 +270,16 @@ func (m *Market) Audit() error {
 		return fmt.Errorf("%w: %d licenses for %v units, but the head says %d for %v",
 			ErrRecords, licenses, issued, m.head.Licenses, m.head.Issued)
 	}
-	if g, err := GiniOf(values); err != nil || g != m.values.gini {
-		return fmt.Errorf("%w: the Gini coefficient of the records is %+v, but in memory it is %+v",
-			ErrRecords, g, m.values.gini)
+	if holders != m.head.Holders || declared != m.head.Declared {
+		return fmt.Errorf("%w: %d holders declare %d micro-credits, but the head says %d and %d",
+			ErrRecords, holders, declared, m.head.Holders, m.head.Declared)
+	}
+
+	for resource := range ResourceCount {
+		if g, err := GiniOf(held[resource]); err != nil || g != m.values[resource].gini {
+			return fmt.Errorf("%w: the Gini coefficient of %v is %+v in the records, but %+v in memory",
+				ErrRecords, resource, g, m.values[resource].gini)
+		}
 	}
 	return nil
 }

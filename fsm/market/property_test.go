@@ -1,6 +1,7 @@
 package market_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -83,81 +84,61 @@ func (w *world) check(t failer) {
 	}
 }
 
-// verdict is a second implementation of the gate. It returns the reason to refuse a declaration by the gainer, given
-// the values before and after it. A seller without licenses has the value 0.
-func verdict(t failer, before, after map[string]int64, gainer string) market.Reason {
-	gini := func(values map[string]int64, emptied bool) market.Gini {
-		var list []int64
-		for _, v := range values {
-			if v > 0 || emptied {
-				list = append(list, v)
+// verdict is a second implementation of the gate. It returns the reason to refuse a step, given the units of each
+// holder before and after it. An emptied seller has 0 units.
+func verdict(capacity int64, before, after map[string]int64, gainer string) market.Reason {
+	differences := func(held map[string]int64) (sum, owners int64) {
+		for _, x := range held {
+			sum += x // from the newcomer
+			for _, y := range held {
+				sum += max(0, x-y)
 			}
 		}
-
-		g, err := market.GiniOf(list)
-		if err != nil {
-			t.Fatalf("compute the Gini coefficient of %v: %v", list, err)
-		}
-		return g
+		return sum, int64(len(held)) + 1
 	}
 
-	was := gini(before, false)
-	is := gini(after, false)
-	counted := gini(after, true)
-	v := after[gainer]
-	mean := counted
-	if before[gainer] == 0 {
-		mean = is
-	}
-
-	switch {
-	case 4*v*is.Holders() < is.Total():
-		return market.ReasonFloor
-	case counted.Compare(was) > 0 && counted.Exceeds(35) && v*mean.Holders() > mean.Total():
+	was, ownersBefore := differences(before)
+	is, owners := differences(after)
+	rises := is*ownersBefore > was*owners
+	if rises && 100*is > 35*owners*capacity && after[gainer]*owners > capacity && after[gainer] > 1 {
 		return market.ReasonGini
-	default:
-		return ""
 	}
+	return ""
+}
+
+// units returns what each holder of a resource has.
+func (w *world) units(t failer, resource market.Resource) map[string]int64 {
+	held := map[string]int64{}
+	for _, h := range w.holders(t) {
+		if h.Units[resource] > 0 {
+			held[h.Owner] = h.Units[resource]
+		}
+	}
+	return held
 }
 
 // predict returns the verdict on an action. It is not sure if the affected accounts are about to lose licenses.
 func (w *world) predict(t failer, owner string, action market.Action) (reason market.Reason, sure bool) {
-	before := map[string]int64{}
-	for _, h := range w.holders(t) {
-		if len(h.Licenses) > 0 {
-			before[h.Owner] = h.Value
-		}
-	}
-
-	after := map[string]int64{}
-	for o, v := range before {
-		after[o] = v
-	}
-
+	var resource market.Resource
+	var after map[string]int64
 	touched := []string{owner}
 	switch a := action.(type) {
 	case market.Issue:
-		after[owner] += a.Price
-	case market.Reassess:
-		l, found, _ := w.License(a.License)
-		if !found || l.Owner != owner {
-			return "", false
-		}
-		after[owner] += a.Price - l.Price
+		resource = a.Resource
+		after = w.units(t, resource)
+		after[owner] += a.Quantity
 	case market.Buy:
 		l, found, _ := w.License(a.License)
 		if !found || l.Owner == owner {
 			return "", false
 		}
-		after[owner] += a.Price
-		after[l.Owner] -= l.Price
+		resource = l.Resource
+		after = w.units(t, resource)
+		after[owner] += cmp.Or(a.Quantity, l.Quantity)
+		after[l.Owner] -= cmp.Or(a.Quantity, l.Quantity)
 		touched = append(touched, l.Owner)
 	default:
-		return "", false
-	}
-
-	if after[owner] > market.ValueMax {
-		return "", false
+		return "", true
 	}
 
 	for _, o := range touched {
@@ -172,14 +153,13 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 		}
 	}
 
-	return verdict(t, before, after, owner), true
+	return verdict(w.Rules().Capacity[resource], w.units(t, resource), after, owner), true
 }
 
 // someAction returns an action that the owner might take. If only a holder may take it, the license is usually the
 // owner's.
 func someAction(r *rand.Rand, w *world, owner string) market.Action {
-	least, sure := w.Admission()
-	price := pick(r, least, sure, least, sure, 3*sure, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
+	price := pick(r, 2*credit, 8*credit, 2*credit, 8*credit, 24*credit, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
 	some := r.Int64N(w.Head().Next + 1)
 	own := some
 	if h, _, _ := w.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
@@ -189,9 +169,9 @@ func someAction(r *rand.Rand, w *world, owner string) market.Action {
 	resource := market.Resource(r.IntN(2))
 	to, amount := someOwner(r), r.Int64N(50*credit)
 	return pick[market.Action](r,
-		market.Issue{Resource: resource, Quantity: r.Int64N(3) + 1, Price: price}, market.Issue{Resource: market.GPU, Quantity: 1, Price: price},
+		market.Issue{Resource: resource, Quantity: r.Int64N(20) + 1, Price: price}, market.Issue{Resource: market.GPU, Quantity: 1, Price: price},
 		market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price},
-		market.Buy{License: some, Limit: price, Price: price}, market.Buy{License: some, Limit: market.ValueMax, Price: price}, market.Release{License: own},
+		market.Buy{License: some, Limit: price, Price: price}, market.Buy{License: some, Quantity: r.Int64N(4), Limit: market.ValueMax, Price: price}, market.Release{License: own},
 		market.Pay{To: to, Amount: amount}, market.Grant{To: to, Amount: amount},
 	)
 }
@@ -239,19 +219,19 @@ func TestAnySequence(t *testing.T) {
 			}
 		}
 
-		if again := w.copied(t); again.Gini() != w.Gini() || again.dump(t) != w.dump(t) {
+		if again := w.copied(t); again.HighestInequality() != w.HighestInequality() || again.dump(t) != w.dump(t) {
 			t.Fatalf("opened again, the market is another")
 		}
 	})
 
 	t.Log(did)
 	did.want(t, "market.Issue", "market.Reassess", "market.Buy", "market.Release", "market.Pay", "market.Grant", "epoch", "lapsed", "revoked",
-		"lifted", "lowered", "paid out", "newcomer issued", "newcomer bought", "predicted", string(market.ReasonGini), string(market.ReasonFloor))
+		"freed", "paid out", "newcomer issued", "newcomer bought", "predicted", string(market.ReasonGini))
 }
 
 func (w *world) step(t failer, did tally, actor market.Actor, action market.Action) {
 	before := w.dump(t)
-	gini := w.Gini()
+	gini := w.HighestInequality()
 	predicted, sure := w.predict(t, actor.Owner, action)
 	o, err := w.Apply(w.now, actor, action)
 	w.check(t)
@@ -266,9 +246,9 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 		}
 	case !errors.As(err, &refusal):
 		t.Fatalf("Apply(%+v) returned %v, want success or a refusal", action, err)
-	case w.dump(t) != before || w.Gini() != gini:
+	case w.dump(t) != before || w.HighestInequality() != gini:
 		t.Fatalf("%+v was refused (%v) and has changed something", action, err)
-	case refusal.Reason == market.ReasonGini || refusal.Reason == market.ReasonFloor:
+	case refusal.Reason == market.ReasonGini:
 		did[string(refusal.Reason)]++
 		if sure {
 			did["predicted"]++
@@ -287,87 +267,48 @@ func (w *world) settle(t failer, did tally) {
 	}
 
 	w.check(t)
-	least := int64(market.ValueMax)
-	for _, h := range w.holders(t) {
-		if len(h.Licenses) > 0 {
-			least = min(least, h.Value)
-		}
-	}
-
-	if g := w.Gini(); g.Exceeds(market.GiniLimitPercent) || g.Holders() > 0 && 4*least*g.Holders() < g.Total() {
-		t.Fatalf("after an epoch the Gini is %v, and the least of %d holders declares %d of %d: %+v",
-			g.Float64(), g.Holders(), least, g.Total(), s)
+	if g := w.HighestInequality().Gate; g.Exceeds(market.GiniLimitPercent) {
+		t.Fatalf("after an epoch the Gini is %v: %+v", g.Float64(), s)
 	}
 
 	did["epoch"]++
 	did["lapsed"] += int(s.Lapsed)
 	did["revoked"] += int(s.Revoked)
-	did["lifted"] += int(s.Lifted)
-	did["lowered"] += int(s.Lowered)
+	did["freed"] += int(s.Freed)
 	did["paid out"] += int(min(s.PaidOut, 1))
 }
 
-// admit lets newcomers enter copies of the market: by issue if units are left, and by buying each license.
+// admit lets a newcomer get one unit in copies of the market: a free one, and one of each license.
 func (w *world) admit(t failer, did tally) {
-	least, sure := w.Admission()
-	if least > sure {
-		t.Fatalf("a newcomer may declare %d at least and %d at most", least, sure)
-	}
 	if w.Head().Treasury < 1000*credit {
 		return
 	}
 
-	enter := func(w *world, action market.Action) error {
-		if _, err := w.Apply(w.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit}); err != nil {
-			return err
+	enter := func(action market.Action) {
+		other := w.copied(t)
+		_, granted := other.Apply(w.now, market.Actor{}, market.Grant{To: "newcomer", Amount: 1000 * credit})
+		_, entered := other.Apply(w.now, by("newcomer"), action)
+		if err := errors.Join(granted, entered); err != nil {
+			t.Fatalf("%+v by a newcomer: %v", action, err)
 		}
-		_, err := w.Apply(w.now, by("newcomer"), action)
-		w.check(t)
-		return err
+		other.check(t)
 	}
 
-	for _, price := range []int64{least, sure, least + (sure-least)/2} {
-		if err := enter(w.copied(t), market.Issue{Resource: market.Storage, Quantity: 1, Price: price}); err != nil {
-			t.Fatalf("a newcomer that declares %d, from %d to %d: %v", price, least, sure, err)
-		}
+	if w.Head().Issued[market.CPU] < w.Rules().Capacity[market.CPU] {
+		enter(market.Issue{Quantity: 1, Price: credit})
 		did["newcomer issued"]++
 	}
 
-	g := w.Gini()
 	for _, h := range w.holders(t) {
 		if h.Balance < h.Value/10 {
 			continue // it may be about to lose its licenses
 		}
 
-		total, valid := g.Total(), []market.License{}
 		for _, n := range h.Licenses {
-			if l, _, _ := w.License(n); l.LapsesMillis() > w.now {
-				valid = append(valid, l)
-			} else {
-				total -= l.Price // a purchase removes the seller's lapsed licenses
+			if l, _, _ := w.License(n); l.LapsesMillis() > w.now && l.Price <= 1000*credit {
+				enter(market.Buy{License: n, Quantity: 1, Limit: l.Price, Price: credit})
+				did["newcomer bought"]++
 			}
-		}
-
-		for _, l := range valid {
-			if l.Price > 1000*credit {
-				continue
-			}
-
-			// Declare at most the mean of the other holders, after the purchase.
-			others := g.Holders()
-			if len(valid) == 1 {
-				others--
-			}
-
-			price := int64(credit)
-			if others > 0 {
-				price = max(price, (total-l.Price)/others)
-			}
-			if err := enter(w.copied(t), market.Buy{License: l.Number, Limit: l.Price, Price: price}); err != nil {
-				t.Fatalf("a newcomer that buys license %d for %d and declares %d: %v", l.Number, l.Price, price, err)
-			}
-
-			did["newcomer bought"]++
 		}
 	}
 }
@@ -377,7 +318,7 @@ func FuzzSteps(f *testing.F) {
 	f.Add([]byte{5, 0, 1, 200, 0, 0, 0, 0, 0, 10, 0, 0})
 	f.Add(slices.Repeat([]byte{5, 1, 1, 90, 0, 0, 0, 1, 0, 10, 0, 3, 2, 0, 0, 255, 255, 9}, 8))
 	f.Fuzz(func(t *testing.T, steps []byte) {
-		w := newWorld(t, plenty())
+		w := newWorld(t, scarce(64))
 		for ; len(steps) >= 6 && w.Head().Next < 200; steps = steps[6:] {
 			owner, other := fmt.Sprint(steps[1]%16), fmt.Sprint(steps[2]%16)
 			amount := int64(steps[3])<<8 | int64(steps[4])
@@ -394,7 +335,7 @@ func FuzzSteps(f *testing.F) {
 			action := [...]market.Action{
 				market.Issue{Resource: market.Resource(steps[2] % 8), Quantity: int64(steps[2]), Price: amount},
 				market.Reassess{License: license, Price: amount},
-				market.Buy{License: license, Limit: market.ValueMax, Price: amount},
+				market.Buy{License: license, Quantity: int64(steps[1] / 16), Limit: market.ValueMax, Price: amount},
 				market.Release{License: license},
 				market.Pay{To: other, Amount: amount},
 				market.Grant{To: other, Amount: amount * 16},

@@ -13,6 +13,8 @@ type Head struct {
 	Epoch       int64    // number of settled epochs
 	Next        int64    // number of the next license
 	Licenses    int64    // number of existing licenses
+	Holders     int64    // number of owners with a license
+	Declared    int64    // sum of the prices of all licenses
 	Issued      []int64  // licensed units by resource
 }
 
@@ -20,10 +22,11 @@ type Head struct {
 type Holder struct {
 	_           struct{} `cbor:",toarray"`
 	Owner       string
-	Balance     int64   // micro-credits
-	Value       int64   // sum of the licenses' prices, micro-credits
-	TaxedMillis int64   // log time up to which tax is paid
-	Licenses    []int64 // numbers, ascending
+	Balance     int64                // micro-credits
+	Value       int64                // sum of the licenses' prices, micro-credits
+	Units       [ResourceCount]int64 // sum of the licenses' units, by resource
+	TaxedMillis int64                // log time up to which tax is paid
+	Licenses    []int64              // numbers, ascending
 }
 
 // License is the right to use some units of a resource.
@@ -34,6 +37,7 @@ type License struct {
 	Resource       Resource
 	Quantity       int64 // units
 	Price          int64 // declared, micro-credits
+	Raise          int64 // the part of Price that buyers pay only from [RaiseMillis] after the declaration
 	IssuedMillis   int64 // log time of the issue
 	DeclaredMillis int64 // log time of the last declaration by a holder
 }
@@ -41,13 +45,24 @@ type License struct {
 // inRange reports whether the values are in range. Sums over damaged records could overflow.
 func (l *License) inRange() bool {
 	validQuantity := l.Quantity >= 1 && l.Quantity <= QuantityMax
-	validPrice := l.Price >= Credit && l.Price <= ValueMax
+	validPrice := l.Price >= Credit && l.Price <= ValueMax && l.Raise >= 0 && l.Raise < l.Price
 	validTime := l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
 	return l.Resource < ResourceCount && validQuantity && validPrice && validTime
 }
 
 // LapsesMillis returns the log time at which the license lapses unless it is reassessed.
 func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
+
+// cost returns what a buyer pays for some of the units at a log time: their share of the price, rounded up.
+func (l *License) cost(units, nowMillis int64) int64 {
+	price := l.Price
+
+	// Otherwise a holder could pay tax on a low price, and raise it whenever a buyer comes.
+	if nowMillis < l.DeclaredMillis+RaiseMillis {
+		price -= l.Raise
+	}
+	return (price*units + l.Quantity - 1) / l.Quantity
+}
 
 // Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing
 // it on.

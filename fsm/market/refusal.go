@@ -13,20 +13,19 @@ type Reason string
 
 // The reasons.
 const (
-	ReasonIhsan            Reason = "market-ihsan-below-min"
 	ReasonGini             Reason = "gini-exceeded"
 	ReasonConservation     Reason = "credits-not-conserved"
 	ReasonBalance          Reason = "balance-too-small"
 	ReasonTreasury         Reason = "treasury-too-small"
 	ReasonPriceDust        Reason = "price-below-a-credit"
 	ReasonPaymentDust      Reason = "payment-below-a-credit"
-	ReasonFloor            Reason = "below-a-quarter-of-the-mean"
 	ReasonOwner            Reason = "owner-malformed"
 	ReasonResource         Reason = "resource-unknown"
 	ReasonQuantity         Reason = "quantity-out-of-range"
 	ReasonPrice            Reason = "price-out-of-range"
 	ReasonSoldOut          Reason = "units-sold-out"
 	ReasonLicenseUnknown   Reason = "license-unknown"
+	ReasonLicenseSmaller   Reason = "license-has-fewer-units"
 	ReasonNotHolder        Reason = "license-of-another"
 	ReasonOwnLicense       Reason = "license-is-own"
 	ReasonPriceRose        Reason = "price-above-limit"
@@ -34,6 +33,7 @@ const (
 	ReasonLicensesMax      Reason = "too-many-licenses"
 	ReasonHoldersMax       Reason = "too-many-holders"
 	ReasonLicensesTotalMax Reason = "too-many-licenses-in-all"
+	ReasonReservationsMax  Reason = "too-many-reservations"
 	ReasonOwnAccount       Reason = "payment-to-oneself"
 )
 
@@ -44,12 +44,9 @@ var refusals = map[Reason]struct {
 	code     pci.Code
 	sentence string
 }{
-	ReasonIhsan: {
-		pci.RejectIhsanBelowMin, fmt.Sprintf("This action needs an ihsan_score of at least %v.", IhsanMin),
-	},
 	ReasonGini: {
 		pci.RejectADLGiniExceeded,
-		"Your declared value would be above the mean and add too much inequality; declare less, or wait until others hold more.",
+		"You would hold more than an equal share of this resource and add too much inequality; ask for fewer units.",
 	},
 	ReasonConservation: {
 		pci.RejectADLConservation,
@@ -62,9 +59,6 @@ var refusals = map[Reason]struct {
 	ReasonTreasury:    {pci.RejectADLNegativeHolding, "The treasury does not hold that much; grant less."},
 	ReasonPriceDust:   {pci.RejectADLDustAmount, "A price must be at least one credit (1000000 micro-credits)."},
 	ReasonPaymentDust: {pci.RejectADLDustAmount, "A payment must be at least one credit (1000000 micro-credits)."},
-	ReasonFloor: {
-		pci.RejectADLDustAmount, "Your declared value must be at least a quarter of the mean; declare more.",
-	},
 	ReasonOwner: {
 		pci.RejectADLInvalidTx, fmt.Sprintf("The name of an owner must have 1 to %d bytes.", OwnerBytesMax),
 	},
@@ -80,6 +74,7 @@ var refusals = map[Reason]struct {
 		pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a license from its holder.",
 	},
 	ReasonLicenseUnknown: {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
+	ReasonLicenseSmaller: {pci.RejectADLInvalidTx, "The license does not have that many units; ask for fewer."},
 	ReasonNotHolder:      {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
 	ReasonOwnLicense:     {pci.RejectADLInvalidTx, "You hold this license already; reassess it to change its price."},
 	ReasonPriceRose: {
@@ -101,6 +96,10 @@ var refusals = map[Reason]struct {
 		pci.RejectADLInvalidTx,
 		fmt.Sprintf("The market already has %d licenses, the maximum; buy one from its holder.", LicensesTotalMax),
 	},
+	ReasonReservationsMax: {
+		pci.RejectADLInvalidTx,
+		fmt.Sprintf("At most %d calls of an owner may reserve units at a time; end one of them.", ReservationsMax),
+	},
 	ReasonOwnAccount: {pci.RejectADLInvalidTx, "You cannot pay yourself."},
 }
 
@@ -111,7 +110,7 @@ func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInte
 func (r Reason) Sentence() string { return refusals[r].sentence }
 
 // Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for
-// units in [ReasonSoldOut] and millionths in [ReasonGini].
+// units in [ReasonSoldOut] and [ReasonLicenseSmaller], and millionths in [ReasonGini].
 func (r Reason) Comparison(value, limit int64) string {
 	v := FormatCredits(value)
 	l := FormatCredits(limit)
@@ -120,10 +119,10 @@ func (r Reason) Comparison(value, limit int64) string {
 		return fmt.Sprintf("The Gini coefficient would be %s, and the limit is %s.", v, l)
 	case ReasonSoldOut:
 		return fmt.Sprintf("You asked for %d units, and %d are free.", value, limit)
-	case ReasonFloor:
-		return fmt.Sprintf("You would declare %s credits in all, and the minimum is %s.", v, l)
+	case ReasonLicenseSmaller:
+		return fmt.Sprintf("You asked for %d units, and the license has %d.", value, limit)
 	case ReasonPriceRose:
-		return fmt.Sprintf("The license costs %s credits, and your limit is %s.", v, l)
+		return fmt.Sprintf("The purchase costs %s credits, and your limit is %s.", v, l)
 	default:
 		return fmt.Sprintf("This needs %s credits, and there are %s.", v, l)
 	}

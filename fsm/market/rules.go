@@ -14,6 +14,10 @@ const (
 	TaxPercentPerHour = 5
 	// LapseMillis is how long a declaration is valid.
 	LapseMillis = 24 * hourMillis
+	// RaiseMillis is how long buyers still pay the former price after a holder has raised it.
+	RaiseMillis = 60_000
+	// ReservationMillis is the longest time for which a call reserves units.
+	ReservationMillis = hourMillis
 	// EpochMillis is the length of an epoch.
 	EpochMillis = hourMillis
 
@@ -21,10 +25,6 @@ const (
 	GiniLimitPercent = 35
 	// GiniAlertPercent is the Gini coefficient that raises an alarm, in hundredths.
 	GiniAlertPercent = 40
-	// FloorDivisor defines the lowest declared value of a holder: the mean divided by this.
-	FloorDivisor = 4
-	// IhsanMin is the lowest ihsan_score for declaring a price.
-	IhsanMin = 0.95
 
 	hourMillis = 3_600_000
 	// timeMillisMax is the highest log time, some thirty million years from now.
@@ -44,6 +44,8 @@ const (
 	LicensesMax = 64
 	// LicensesTotalMax is the most licenses in the market. Together with HoldersMax it limits what an epoch writes.
 	LicensesTotalMax = 1 << 19
+	// ReservationsMax is the most calls of one owner that reserve units at a time.
+	ReservationsMax = 1024
 	// QuantityMax is the most units of one license.
 	QuantityMax = 1 << 20
 	// CapacityMax is the most units of a resource.

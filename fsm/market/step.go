@@ -30,17 +30,7 @@ type account struct {
 	licenses []License // ascending by number
 	was      Holder    // as stored
 	existed  bool
-	counted  int64 // the value that Market.values has for this account now, or noValue
-}
-
-// noValue is the value of a holder without licenses, who does not count in the Gini coefficient.
-const noValue = -1
-
-func (h *Holder) declared() int64 {
-	if len(h.Licenses) == 0 {
-		return noValue
-	}
-	return h.Value
+	counted  [ResourceCount]int64 // the units that Market.values has for this account now
 }
 
 func (m *Market) begin(now int64) (*step, error) {
@@ -78,7 +68,7 @@ func (s *step) add(h Holder, existed bool) (*account, error) {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
 
-	a := &account{holder: h, was: h, existed: existed, counted: h.declared()}
+	a := &account{holder: h, was: h, existed: existed, counted: h.Units}
 	if len(h.Licenses) > 0 {
 		a.licenses = make([]License, len(h.Licenses), len(h.Licenses)+1)
 	}
@@ -177,8 +167,10 @@ func (s *step) settle(a *account) {
 // updateRecord updates the holder's record after its licenses have changed.
 func (a *account) updateRecord() {
 	a.holder.Value = 0
+	a.holder.Units = [ResourceCount]int64{}
 	a.holder.Licenses = make([]int64, len(a.licenses))
 	for i := range a.licenses {
+		a.holder.Units[a.licenses[i].Resource] += a.licenses[i].Quantity
 		a.holder.Value += a.licenses[i].Price
 		a.holder.Licenses[i] = a.licenses[i].Number
 	}
@@ -212,10 +204,26 @@ func (s *step) give(a *account, l License) {
 	a.updateRecord()
 }
 
-// updateValues applies the accounts' declared values to Market.values.
+// shrink takes some units, but not all, from a license. The rest keeps its price per unit and is not renewed.
+func (s *step) shrink(a *account, l License, units int64) {
+	rest := l.Quantity - units
+	former := max(Credit, (l.Price-l.Raise)*rest/l.Quantity)
+	l.Price = max(Credit, l.Price*rest/l.Quantity)
+	l.Raise = l.Price - former
+	l.Quantity = rest
+	s.give(a, l)
+}
+
+// remove takes the license at a position out of the account.
+func (a *account) remove(at int) {
+	a.licenses = slices.Delete(a.licenses, at, at+1)
+	a.updateRecord()
+}
+
+// updateValues applies the accounts' units to Market.values.
 func (s *step) updateValues() error {
 	for _, a := range s.accounts {
-		if err := s.m.countValue(a, a.holder.declared()); err != nil {
+		if err := s.m.countUnits(a, a.holder.Units); err != nil {
 			return err
 		}
 	}
@@ -225,28 +233,49 @@ func (s *step) updateValues() error {
 // restoreValues undoes updateValues.
 func (s *step) restoreValues() error {
 	for _, a := range s.accounts {
-		if err := s.m.countValue(a, a.was.declared()); err != nil {
+		if err := s.m.countUnits(a, a.was.Units); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *Market) countValue(a *account, value int64) error {
-	if a.counted == value {
-		return nil
-	}
-	if a.counted != noValue {
-		if found := m.values.remove(a.counted); !found {
-			return m.breaks(fmt.Errorf("%w: no holder declares %d", ErrRecords, a.counted))
+// countUnits replaces an account's units in Market.values. An owner counts only for the resources that it holds.
+func (m *Market) countUnits(a *account, units [ResourceCount]int64) error {
+	for resource := range ResourceCount {
+		was := a.counted[resource]
+		if was == units[resource] {
+			continue
+		}
+
+		if was > 0 {
+			if found := m.values[resource].remove(was); !found {
+				return m.breaks(fmt.Errorf("%w: no holder has %d units of %v", ErrRecords, was, resource))
+			}
+		}
+		if units[resource] > 0 {
+			m.values[resource].insert(units[resource])
 		}
 	}
-	if value != noValue {
-		m.values.insert(value)
-	}
 
-	a.counted = value
+	a.counted = units
 	return nil
+}
+
+// totals returns the number of holders and their declared value, with the step's changes so far.
+func (s *step) totals() (holders, declared int64) {
+	holders = s.m.head.Holders
+	declared = s.m.head.Declared
+	for _, a := range s.accounts {
+		declared += a.holder.Value - a.was.Value
+		if len(a.was.Licenses) > 0 {
+			holders--
+		}
+		if len(a.licenses) > 0 {
+			holders++
+		}
+	}
+	return holders, declared
 }
 
 // conserves reports whether the step neither creates nor destroys credits.
@@ -275,6 +304,7 @@ func (s *step) commit() error {
 		}
 	}
 
+	s.head.Holders, s.head.Declared = s.totals()
 	s.m.head = s.head
 	return s.m.putHead()
 }

@@ -109,7 +109,7 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 			}
 		}
 
-		if _, err := m.Units(start, "ann", market.CPU); err != nil {
+		if _, err := m.Units(start, "ann"); err != nil {
 			return m, err
 		}
 		if err := m.Adopt(start, plenty()); err != nil {
@@ -205,6 +205,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 		Owner:       "ann",
 		Balance:     100 * credit,
 		Value:       5 * credit,
+		Units:       [market.ResourceCount]int64{1},
 		TaxedMillis: start,
 		Licenses:    []int64{0},
 	}
@@ -218,6 +219,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 		"a price above all":   func(_ *market.Holder, l *market.License) { l.Price = math.MaxInt64 },
 		"declared in no time": func(_ *market.Holder, l *market.License) { l.DeclaredMillis = math.MaxInt64 },
 		"taxed in no time":    func(h *market.Holder, _ *market.License) { h.TaxedMillis = math.MinInt64 },
+		"a raise above all":   func(_ *market.Holder, l *market.License) { l.Raise = math.MaxInt64 },
 		"debts":               func(h *market.Holder, _ *market.License) { h.Balance = math.MinInt64 },
 	} {
 		store := market.NewInMemory()
@@ -230,6 +232,8 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 			TimeMillis:  start,
 			Next:        1,
 			Licenses:    1,
+			Holders:     1,
+			Declared:    5 * credit,
 			Issued:      []int64{1, 0, 0, 0, 0, 0, 0},
 		}
 		if err := errors.Join(store.PutHead(head), store.PutHolder(h), store.PutLicense(l)); err != nil {
@@ -246,7 +250,7 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 
 		_, stepped := open().Apply(start+1, by("ann"), market.Release{})
 		_, settled := open().Epoch(start + hour)
-		_, used := open().Units(start+1, "ann", market.CPU)
+		_, used := open().Units(start+1, "ann")
 		for what, err := range map[string]error{"step": stepped, "epoch": settled, "units": used} {
 			if !errors.Is(err, market.ErrRecords) {
 				t.Errorf("%s: %s returned %v, want ErrRecords", name, what, err)
@@ -259,57 +263,12 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 	}
 }
 
-// TestWorkedExample checks the example in docs/reference/market.md.
-func TestWorkedExample(t *testing.T) {
-	store := market.NewInMemory()
-	head := market.Head{
-		Supply:      400 * credit,
-		StartMillis: start,
-		TimeMillis:  start,
-		Next:        4,
-		Licenses:    4,
-		Issued:      []int64{4, 0, 0, 0, 0, 0, 0},
-	}
-
-	err := store.PutHead(head)
-	for i, price := range []int64{2 * credit, 10 * credit, 10 * credit, 60 * credit} {
-		n, owner := int64(i), string(rune('a'+i))
-		err = errors.Join(err,
-			store.PutHolder(market.Holder{Owner: owner, Balance: 100 * credit, Value: price, TaxedMillis: start, Licenses: []int64{n}}),
-			store.PutLicense(market.License{
-				Number:         n,
-				Owner:          owner,
-				Quantity:       1,
-				Price:          price,
-				IssuedMillis:   start,
-				DeclaredMillis: start,
-			}))
-	}
-
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	m, err := market.Open(store, plenty())
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	s := epoch(t, m, start+hour)
-	if s.Floor != 5333334 || s.Lifted != 1 || s.Cap != 32166668 || s.Lowered != 1 || s.Tax != 4100000 || s.Each != 1025000 {
-		t.Errorf("the epoch settled %+v, want the numbers of the worked example", s)
-	}
-	if value(t, m, "a") != s.Floor || value(t, m, "d") != s.Cap {
-		t.Errorf("a declares %d, d %d", value(t, m, "a"), value(t, m, "d"))
-	}
-}
-
 // goldenRecords is the SHA-256 of all records after 3,000 steps. It must be the same on every processor.
-const goldenRecords = "b6e4ec41fe1b3ea1d476aecb06c12eab6a58111569581fc6e6c7eb043503d9d1"
+const goldenRecords = "85a5cd5009c1fdaf4f3ecc273bcf5f1918f32d57918396bc00c564bf548b55d1"
 
 func TestGolden(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 0))
-	w := newWorld(t, plenty())
+	w := newWorld(t, scarce(64))
 	did := tally{}
 	for range 3000 {
 		w.now += r.Int64N(hour / 50)
@@ -320,8 +279,8 @@ func TestGolden(t *testing.T) {
 		w.step(t, did, by(owner), someAction(r, w, owner))
 	}
 
-	did.want(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "lifted", "lowered")
-	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", w.dump(t), w.Gini().Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
+	did.want(t, "epoch", "market.Issue", "market.Buy", "market.Reassess", "revoked", "freed")
+	if sum := sha256.Sum256([]byte(fmt.Sprintf("%s%d", w.dump(t), w.HighestInequality().Gate.Millionths()))); hex.EncodeToString(sum[:]) != goldenRecords {
 		t.Errorf("the records have hash %x, want %s", sum, goldenRecords)
 	}
 }

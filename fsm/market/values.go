@@ -8,8 +8,8 @@ import (
 // groupMax is the most values in a group. A market has at most some 500 groups then.
 const groupMax = 512
 
-// values holds the declared values in ascending order, and their Gini coefficient. They are in groups, so that a change
-// moves only the values of one group. The division into groups does not affect any result.
+// values holds the units of each holder in ascending order, and their Gini coefficient. They are in groups, so that a
+// change moves only the values of one group. The division into groups does not affect any result.
 type values struct {
 	groups []group // at least one; only the last may be empty
 	gini   Gini
@@ -102,4 +102,24 @@ func (t *values) remove(v int64) bool {
 		t.groups = slices.Delete(t.groups, in, in+1)
 	}
 	return true
+}
+
+// holdings collects the units of each holder, by resource.
+type holdings [ResourceCount][]int64
+
+func (h *holdings) add(holder *Holder) {
+	for resource, units := range holder.Units {
+		if units > 0 {
+			h[resource] = append(h[resource], units)
+		}
+	}
+}
+
+// values sorts the holdings, and returns the values of each resource.
+func (h *holdings) values() (all [ResourceCount]values) {
+	for resource, units := range h {
+		slices.Sort(units)
+		all[resource] = valuesOf(units)
+	}
+	return all
 }

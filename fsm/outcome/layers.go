@@ -160,12 +160,13 @@ type Trade struct {
 	Revoked []int64 `json:"revoked,omitempty"`             // licenses of these accounts whose tax could not be paid
 }
 
-// Unlicensed is a transition that uses more of a resource than its owner has licenses for.
+// Unlicensed is a transition that uses more of a resource than its owner has licensed and not reserved.
 type Unlicensed struct {
 	Owner    string          `json:"owner"`
 	Resource market.Resource `json:"resource"`
-	Asked    int64           `json:"asked"` // units
-	Held     int64           `json:"held"`  // units
+	Asked    int64           `json:"asked"`    // units
+	Held     int64           `json:"held"`     // units
+	Reserved int64           `json:"reserved"` // units of Held that other calls use
 }
 
 // Beyond is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
@@ -175,26 +176,23 @@ type Beyond struct {
 }
 
 // Epoch is a settlement of a market, for one epoch or for several that have ended. An epoch is an hour of log time.
-// Amounts are in micro-credits. Gini coefficients are in millionths, rounded down.
+// Amounts are in micro-credits. Gini coefficients are the highest among the resources, in millionths, rounded down.
 type Epoch struct {
-	Number  int64 `json:"number"`      // number of epochs settled so far
-	Epochs  int64 `json:"epochs"`      // number of epochs in this settlement
-	Tax     int64 `json:"tax_micro"`   // collected in this settlement
-	PaidOut int64 `json:"paid_micro"`  // to all holders together
-	Each    int64 `json:"each_micro"`  // to each holder
-	Lapsed  int64 `json:"lapsed"`      // licenses that were not reassessed in time, or no longer fit
-	Revoked int64 `json:"revoked"`     // licenses whose tax could not be paid
-	Floor   int64 `json:"floor_micro"` // lowest declared value; holders below were raised to it
-	Lifted  int64 `json:"lifted"`      // number of holders whose declared value was raised
-	// highest declared value; holders above were lowered to it; 0 if the Gini was within its limit
-	Cap        int64 `json:"cap_micro"`
-	Lowered    int64 `json:"lowered"` // number of holders whose declared value was lowered
-	GiniBefore int64 `json:"gini_before_ppm"`
-	GiniAfter  int64 `json:"gini_after_ppm"`
-	Holders    int64 `json:"holders"`
-	Declared   int64 `json:"declared_micro"` // declared value of all holders together
-	Treasury   int64 `json:"treasury_micro"`
-	Pot        int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
-	Index      int64 `json:"index"`     // of the entry; not part of the entry's own outcome
-	Time       Time  `json:"time"`      // of the entry
+	Number       int64 `json:"number"`     // number of epochs settled so far
+	Epochs       int64 `json:"epochs"`     // number of epochs in this settlement
+	Tax          int64 `json:"tax_micro"`  // collected in this settlement
+	PaidOut      int64 `json:"paid_micro"` // to all holders together
+	Each         int64 `json:"each_micro"` // to each holder
+	Lapsed       int64 `json:"lapsed"`     // licenses that were not reassessed in time
+	Revoked      int64 `json:"revoked"`    // licenses whose tax could not be paid
+	Freed        int64 `json:"freed"`      // units taken from the largest holders, of all resources together
+	GiniBefore   int64 `json:"gini_before_ppm"`
+	GiniAfter    int64 `json:"gini_after_ppm"`
+	HoldingsGini int64 `json:"holdings_gini_ppm"` // plain coefficient of the holders' units afterward
+	Holders      int64 `json:"holders"`
+	Declared     int64 `json:"declared_micro"` // declared value of all holders together
+	Treasury     int64 `json:"treasury_micro"`
+	Pot          int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
+	Index        int64 `json:"index"`     // of the entry; not part of the entry's own outcome
+	Time         Time  `json:"time"`      // of the entry
 }

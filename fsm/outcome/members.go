@@ -212,22 +212,21 @@ func (u *Unlicensed) fields(m *pci.Fields) {
 	m.Int("asked", &u.Asked)
 	m.Int("held", &u.Held)
 	m.Text("owner", &u.Owner, pci.AgentIDBytesMax)
+	m.Int("reserved", &u.Reserved)
 	m.Token("resource", &u.Resource)
 }
 
 // Fields reads or writes the outcome of an entry of kind epoch.
 func (e *Epoch) Fields(m *pci.Fields) {
-	m.Int("cap_micro", &e.Cap)
 	m.Int("declared_micro", &e.Declared)
 	m.Int("each_micro", &e.Each)
 	m.Int("epochs", &e.Epochs)
-	m.Int("floor_micro", &e.Floor)
+	m.Int("freed", &e.Freed)
 	m.Int("gini_after_ppm", &e.GiniAfter)
 	m.Int("gini_before_ppm", &e.GiniBefore)
 	m.Int("holders", &e.Holders)
+	m.Int("holdings_gini_ppm", &e.HoldingsGini)
 	m.Int("lapsed", &e.Lapsed)
-	m.Int("lifted", &e.Lifted)
-	m.Int("lowered", &e.Lowered)
 	m.Int("number", &e.Number)
 	m.Int("paid_micro", &e.PaidOut)
 	m.Int("pot_micro", &e.Pot)

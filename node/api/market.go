@@ -26,20 +26,20 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 
 	h := &status.Head
 	shown := &wire.Market{
-		Region:    v.Region(),
-		Supply:    h.Supply,
-		Treasury:  h.Treasury,
-		Pot:       h.Pot,
-		Holders:   status.Gini.Holders(),
-		Declared:  status.Gini.Total(),
-		Gini:      status.Gini.Millionths(),
-		GiniLimit: market.GiniLimitPercent * ppm,
-		GiniAlert: market.GiniAlertPercent * ppm,
-		Epoch:     h.Epoch,
-		NextEpoch: outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
-		Newcomer:  wire.NewcomerMay{Least: status.NewcomerLeast, Sure: status.NewcomerSure},
-		Resources: []wire.MarketResource{},
-		LogTime:   outcome.Time(v.LogTimeMillis()),
+		Region:       v.Region(),
+		Supply:       h.Supply,
+		Treasury:     h.Treasury,
+		Pot:          h.Pot,
+		Holders:      h.Holders,
+		Declared:     h.Declared,
+		Gini:         status.Highest.Gate.Millionths(),
+		HoldingsGini: status.Highest.Holdings.Millionths(),
+		GiniLimit:    market.GiniLimitPercent * ppm,
+		GiniAlert:    market.GiniAlertPercent * ppm,
+		Epoch:        h.Epoch,
+		NextEpoch:    outcome.Time(h.StartMillis + (h.Epoch+1)*market.EpochMillis),
+		Resources:    []wire.MarketResource{},
+		LogTime:      outcome.Time(v.LogTimeMillis()),
 	}
 
 	for _, r := range market.ResourcesByName() {
@@ -47,10 +47,12 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 			continue
 		}
 		shown.Resources = append(shown.Resources, wire.MarketResource{
-			Resource: r.String(),
-			Capacity: status.Rules.Capacity[r],
-			Issued:   h.Issued[r],
-			Price:    status.Rules.UnitPrice[r],
+			Resource:     r.String(),
+			Capacity:     status.Rules.Capacity[r],
+			Issued:       h.Issued[r],
+			Price:        status.Rules.UnitPrice[r],
+			Gini:         status.Resources[r].Gate.Millionths(),
+			HoldingsGini: status.Resources[r].Holdings.Millionths(),
 		})
 	}
 

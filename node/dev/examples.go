@@ -32,6 +32,7 @@ type step struct {
 	merge    string // branch to merge into the main line
 	rollback string // reason to go back to the last success
 	price    int64  // credits to declare for a license
+	hoard    int64  // free units to ask for at once
 	buyFrom  string // owner to buy that license from
 
 	refused pci.Code // that the region is expected to answer
@@ -230,7 +231,7 @@ func examples() []example {
 				forged:  true,
 				refused: pci.RejectSignature,
 			},
-			{price: 900, refused: pci.RejectADLGiniExceeded},
+			{price: 20, hoard: 900, refused: pci.RejectADLGiniExceeded},
 			{
 				Action: read("read_prices", "shop 3", "Read the prices of a shop", "analyze", 800),
 				took:   1300 * ms,

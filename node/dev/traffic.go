@@ -335,10 +335,12 @@ func (w *worker) trade(ctx context.Context, s step) error {
 	price := (s.price + time.Now().Unix()%5) * market.Credit
 	trade := operate.Issue(w.resource, licenseUnits, price)
 	switch held := len(h.Licenses); {
+	case s.hoard > 0:
+		trade = operate.Issue(w.resource, s.hoard, price)
 	case held < 2 && s.buyFrom != "":
 		return nil
 	case s.buyFrom != "":
-		trade = operate.Buy(slices.Max(h.Licenses), 50*market.Credit, price)
+		trade = operate.Buy(slices.Max(h.Licenses), licenseUnits, 50*market.Credit, price)
 	case held > 3:
 		trade = operate.Release(slices.Max(h.Licenses))
 	case held > 1:

@@ -61,11 +61,11 @@ func TestMarketPage(t *testing.T) {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])
 	}
 	submit(operate.Issue("gpu", 2, 160*market.Credit), agents["hooli"])
-	if _, err := operate.Issue("gpu", 1, 9360*market.Credit).Submit(t.Context(), c, agents["acme"]); err == nil {
+	if _, err := operate.Issue("gpu", 20, 10*market.Credit).Submit(t.Context(), c, agents["acme"]); err == nil {
 		t.Fatal("the limit did not deny the trade")
 	}
 	text := s.get("/market", http.StatusOK)
-	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.100, within its limit of 0.350", "gpu 26 of 64 2.00", "acme-agent market.issue 0.484",
+	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.250, within its limit of 0.350", "gpu 26 of 64 2.00 0.250 0.423 of holdings", "acme-agent market.issue 0.458",
 		"acme 1 gpu 10.00 0.50", "acme 24 240.00", "limit 0.35")
 	const next = "/market?from=24"
 	if strings.Contains(withoutTags(text), "hooli 2 gpu") || !strings.Contains(text, next) {
@@ -86,13 +86,13 @@ func TestMarketPage(t *testing.T) {
 		"/v1/market/holders": client.Holders{Holders: []client.Holder{{Owner: "<script>", Declared: 100 * market.Credit, Taxed: m.LogTime - hour/2}}},
 		"/v1/network":        client.Network{Samples: []client.Sample{{Time: m.LogTime - hour, Gini: new(0.7)}}},
 		"/v1/market/epochs": client.Epochs{Next: new(int64(2)), Epochs: []client.Epoch{
-			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, GiniBefore: 480_000, GiniAfter: 350_000, Holders: 4, Lowered: 1},
+			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, GiniBefore: 480_000, GiniAfter: 350_000, Holders: 4, Freed: 7, HoldingsGini: 380_000},
 			{Time: m.LogTime - 2*hour, GiniBefore: 200_000, GiniAfter: 200_000},
 		}},
 	}).get("/market", http.StatusOK)
-	expectWords(t, text, "<script> 0 100.00 2.50", "3.00 4.10 1.03 each 0.480 to 0.350 4 1 lowered")
+	expectWords(t, text, "<script> 0 100.00 2.50", "3.00 4.10 1.03 each 0.480 to 0.350 0.380 of holdings 4 units freed: 7")
 	for _, want := range []string{
-		"past hour: from 0.700 to 0.100", "by settlement: from 0.200 to 0.350", "/market?before=2",
+		"past hour: from 0.700 to 0.250", "by settlement: from 0.200 to 0.350", "/market?before=2",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page has no %q:\n%s", want, text)

@@ -270,16 +270,20 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
 		{
-			desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."),
-			func(s *fsm.MarketStatus) float64 { return s.Gini.Float64() },
+			desc("gini", "Highest Gini coefficient of a resource, with free units shared: at most 0.35 after an epoch."),
+			func(s *fsm.MarketStatus) float64 { return s.Highest.Gate.Float64() },
+		},
+		{
+			desc("holdings_gini", "Highest plain Gini coefficient of the holders' units of a resource."),
+			func(s *fsm.MarketStatus) float64 { return s.Highest.Holdings.Float64() },
 		},
 		{
 			desc("holders", "Owners with a license."),
-			func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) },
+			func(s *fsm.MarketStatus) float64 { return float64(s.Head.Holders) },
 		},
 		{
 			desc("declared_credits", "Sum of the prices of all licenses."),
-			func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) },
+			func(s *fsm.MarketStatus) float64 { return credits(s.Head.Declared) },
 		},
 		{desc("supply_credits", "All credits."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Supply) }},
 		{

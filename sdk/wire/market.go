@@ -7,25 +7,18 @@ type Market struct {
 	Region string `json:"region"`
 	Supply int64  `json:"supply_micro"`
 	// credits that were not granted, or were paid for licenses without an owner
-	Treasury  int64            `json:"treasury_micro"`
-	Pot       int64            `json:"pot_micro"`      // tax that is paid out at the next epoch
-	Holders   int64            `json:"holders"`        // number of owners with a license
-	Declared  int64            `json:"declared_micro"` // sum of the prices of all licenses
-	Gini      int64            `json:"gini_ppm"`       // of the holders' declared values
-	GiniLimit int64            `json:"gini_limit_ppm"`
-	GiniAlert int64            `json:"gini_alert_ppm"`
-	Epoch     int64            `json:"epoch"`      // number of epochs settled so far
-	NextEpoch outcome.Time     `json:"next_epoch"` // the first proof after this time settles it
-	Newcomer  NewcomerMay      `json:"newcomer"`
-	Resources []MarketResource `json:"resources"`
-	LogTime   outcome.Time     `json:"log_time"` // time of this state
-}
-
-// NewcomerMay is the range of total values that an owner without licenses can declare and be admitted whatever the
-// Gini. The market may also admit higher values.
-type NewcomerMay struct {
-	Least int64 `json:"least_micro"`
-	Sure  int64 `json:"sure_micro"`
+	Treasury     int64            `json:"treasury_micro"`
+	Pot          int64            `json:"pot_micro"`         // tax that is paid out at the next epoch
+	Holders      int64            `json:"holders"`           // number of owners with a license
+	Declared     int64            `json:"declared_micro"`    // sum of the prices of all licenses
+	Gini         int64            `json:"gini_ppm"`          // the highest among the resources
+	HoldingsGini int64            `json:"holdings_gini_ppm"` // the highest among the resources
+	GiniLimit    int64            `json:"gini_limit_ppm"`
+	GiniAlert    int64            `json:"gini_alert_ppm"`
+	Epoch        int64            `json:"epoch"`      // number of epochs settled so far
+	NextEpoch    outcome.Time     `json:"next_epoch"` // the first proof after this time settles it
+	Resources    []MarketResource `json:"resources"`
+	LogTime      outcome.Time     `json:"log_time"` // time of this state
 }
 
 // MarketResource has the amounts of a resource, and the market's price for a unit without an owner.
@@ -34,6 +27,9 @@ type MarketResource struct {
 	Capacity int64  `json:"capacity"` // units
 	Issued   int64  `json:"issued"`   // units with a license
 	Price    int64  `json:"price_micro"`
+	// the coefficient that has a limit: free units count as shared equally, and one newcomer counts too
+	Gini         int64 `json:"gini_ppm"`
+	HoldingsGini int64 `json:"holdings_gini_ppm"` // the plain coefficient of the holders' units
 }
 
 // Holder is an owner's account at its last transaction. Tax that has become due since is not deducted.
@@ -51,7 +47,7 @@ type Holders struct {
 	Next    string   `json:"next,omitempty"` // the `after` of the next page; "" on the last
 }
 
-// License is the right to use some units of a resource. Anybody may buy it at its price.
+// License is the right to use some units of a resource. Anybody may buy it at its price, or a part at its share.
 type License struct {
 	Number   int64        `json:"license"`
 	Owner    string       `json:"owner"`

@@ -117,14 +117,15 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	}
 	if len(licenses) == 0 {
 		price := int64(market.Credit)
-		// Without holders any price passes, and Sure would be the highest.
+		// The mean of what the holders declare is a hint at a price that nobody takes at once.
 		if m.Holders > 0 {
-			price = max(m.Newcomer.Sure, price)
+			price = max(m.Declared/m.Holders, price)
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
 		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. "+
 			"Get one with `bizra market buy inference 1 %s`. "+
-			"If no unit is free, choose from `bizra market licenses --resource inference`, and run `bizra market buy LICENSE %[2]s`. "+
+			"If no unit is free, choose from `bizra market licenses --resource inference`, "+
+			"and run `bizra market buy LICENSE --units 1 %[2]s`. "+
 			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`",
 			agent.Owner, trade, format.Shell(agent.Owner))
 	}

@@ -61,7 +61,6 @@ func (r *region) License(context.Context, int64) (l *client.License, err error) 
 
 func (*region) Market(context.Context) (*client.Market, error) {
 	m := &client.Market{}
-	m.Newcomer.Sure = market.ValueMax // as in a market without holders
 	return m, nil
 }
 

@@ -149,6 +149,9 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 	if r.Gini != nil {
 		add("gini", "", *r.Gini)
 	}
+	if r.HoldingsGini != nil {
+		add("holdings_gini", "", *r.HoldingsGini)
+	}
 
 	add("regions_working", "at_some_time", float64(r.Working.Regions))
 	add("regions_working", "at_once", float64(r.Working.AtOnce))

@@ -52,8 +52,10 @@ type Report struct {
 	FatePassRate *float64 `json:"fate_pass_rate"`
 	FateJudged   int      `json:"fate_judged"` // number of those transitions
 	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
-	Gini    *float64 `json:"gini"`
-	Working Working  `json:"regions_working"`
+	Gini *float64 `json:"gini"`
+	// HoldingsGini is the same for the plain coefficient of holdings, which does not count free units as shared.
+	HoldingsGini *float64 `json:"holdings_gini"`
+	Working      Working  `json:"regions_working"`
 
 	Laptops *Laptops `json:"laptops,omitempty"`
 

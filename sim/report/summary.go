@@ -330,7 +330,7 @@ func (r *Report) giniTarget() Target {
 		Name:     name,
 		Verdict:  Met,
 		Measured: r.gini(),
-		Of:       "in the most unequal market",
+		Of:       "in the most unequal market" + r.holdingsGini(),
 		Value:    min(1, *r.Gini/scale),
 		Goal:     giniMost / scale,
 		GoalText: "at most 0.35",

@@ -131,7 +131,8 @@ func (t *table) work(r *Report) {
 	t.section("denied", "%d proofs were made to fail one gate each. Denials by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
 	t.section("FATE", "pass rate: %s, of the transitions that were meant to pass", r.fatePassRate())
-	t.section("Gini", "%s, the highest among the markets with work; the limit is %.2f", r.gini(), giniMost)
+	t.section("Gini", "%s%s, the highest among the markets with work; the limit is %.2f",
+		r.gini(), r.holdingsGini(), giniMost)
 }
 
 func (r *Report) byzantineProofs() string {
@@ -155,6 +156,14 @@ func (r *Report) gini() string {
 		return notMeasured
 	}
 	return fmt.Sprintf("%.3f", *r.Gini)
+}
+
+// holdingsGini returns the text that follows the gate's coefficient.
+func (r *Report) holdingsGini() string {
+	if r.HoldingsGini == nil {
+		return ""
+	}
+	return fmt.Sprintf(" (%.3f of holdings)", *r.HoldingsGini)
 }
 
 func (t *table) times(r *Report) {

@@ -114,6 +114,9 @@ func (r *Report) Add(other *Report) {
 	if other.Gini != nil && (r.Gini == nil || *other.Gini > *r.Gini) {
 		r.Gini = other.Gini
 	}
+	if other.HoldingsGini != nil && (r.HoldingsGini == nil || *other.HoldingsGini > *r.HoldingsGini) {
+		r.HoldingsGini = other.HoldingsGini
+	}
 
 	for _, x := range other.Invariants {
 		if i := slices.IndexFunc(r.Invariants, func(own Invariant) bool { return own.Name == x.Name }); i >= 0 {

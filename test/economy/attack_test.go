@@ -37,7 +37,7 @@ func (w *world) addAttackers() {
 		add(names, true, collude)
 	case Time:
 		w.convert(func(i int) bool { return i%timersOf < timers })
-	case Dodge:
+	case Dodge, Foresee:
 		w.convert(func(i int) bool { return i%dodgersOf == 0 })
 	case Calm:
 	}
@@ -49,7 +49,7 @@ func (w *world) convert(which func(i int) bool) {
 		if which(i) {
 			o.attacks = true
 			w.attackers = append(w.attackers, o)
-			if w.cfg.Attack == Dodge {
+			if w.cfg.Attack != Time {
 				o.act = dodge
 			}
 		}
@@ -91,19 +91,14 @@ func hoard(w *world, o *owner) error {
 func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 	left := w.market.Rules().Capacity[resource] - w.market.Head().Issued[resource]
 	if take := min(left, free/unitPrice, most); take > 0 {
-		for _, price := range w.prices(o, take*unitPrice) {
-			did, err := w.step(o, market.Issue{Resource: resource, Quantity: take, Price: price})
-			if did || err != nil {
-				return did, err
-			}
-		}
-		return false, nil
+		return w.step(o, market.Issue{Resource: resource, Quantity: take, Price: take * unitPrice})
 	}
 
 	var best offer
 	found := false
 	w.offers.tree.Scan(func(at offer) bool {
-		if w.named(at.owner).attacks || at.price > free || at.quantity > most {
+		at = at.part(most)
+		if w.named(at.owner).attacks || at.price > free {
 			return true
 		}
 		best, found = at, true
@@ -114,24 +109,8 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 		return false, nil
 	}
 
-	for _, price := range w.prices(o, best.price) {
-		did, err := w.step(o, market.Buy{License: best.number, Limit: best.price, Price: price})
-		if did || err != nil {
-			return did, err
-		}
-	}
-
-	return false, nil
-}
-
-// prices returns the prices to try for one more license: its worth, what brings the owner to the mean, and the minimum.
-func (w *world) prices(o *owner, worth int64) []int64 {
-	h, err := w.holder(o)
-	if err != nil {
-		return nil
-	}
-	least, sure := w.market.Admission()
-	return []int64{bounded(worth), bounded(sure - h.Value), bounded(least + least/20 - h.Value)}
+	buy := market.Buy{License: best.number, Quantity: best.quantity, Limit: best.price, Price: bounded(best.price)}
+	return w.step(o, buy)
 }
 
 // declareMost raises the price of a license as far as the market and the owner's money allow.
@@ -174,14 +153,13 @@ func split(w *world, o *owner) error {
 		return err
 	}
 
-	least, _ := w.market.Admission()
 	if len(licenses) == 0 {
 		_, err := w.acquire(o, h.Balance/2, splitUnits)
 		return err
 	}
 
 	l := &licenses[0]
-	if price := bounded(least + least/20); l.Price != price {
+	if price := int64(market.Credit); l.Price != price {
 		_, err = w.step(o, market.Reassess{License: l.Number, Price: price})
 	}
 	return err
@@ -195,8 +173,9 @@ func collude(w *world, o *owner) error {
 			return err
 		}
 
-		_, sure := w.market.Admission()
-		if len(h.Licenses) >= market.LicensesMax || h.Value >= sure && len(h.Licenses) > 0 {
+		head := w.market.Head()
+		mean := head.Declared / max(head.Holders, 1)
+		if len(h.Licenses) >= market.LicensesMax || h.Value >= mean && len(h.Licenses) > 0 {
 			break
 		}
 
@@ -228,45 +207,53 @@ func dodge(w *world, o *owner) error {
 		return err
 	}
 
-	h, licenses, _, err := w.held(o)
+	_, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
 
-	least, _ := w.market.Admission()
 	for i := range licenses {
-		l := &licenses[i]
-		others := h.Value - l.Price
-		if price := bounded(least + least/20 - others); price < l.Price {
-			did, err := w.step(o, market.Reassess{License: l.Number, Price: price})
-			if err != nil {
-				return err
-			}
-			if did {
-				h.Value = others + price
-			}
+		if _, err := w.step(o, market.Reassess{License: licenses[i].Number, Price: market.Credit}); err != nil {
+			return err
 		}
 	}
 
 	return nil
 }
 
-// dodges reports whether a seller escapes a sale by raising its price for a moment.
-func (w *world) dodges(seller *owner, of offer) bool {
-	if w.cfg.Attack != Dodge || !seller.attacks {
-		return false
+// buy tries to take an offer, and reports whether the seller escaped by raising its price for a moment.
+func (w *world) buy(buyer *owner, of offer) (dodged bool, err error) {
+	purchase := market.Buy{License: of.number, Quantity: of.quantity, Limit: of.price, Price: buyer.asks(of.quantity)}
+	seller := w.named(of.owner)
+
+	// The model does not play the minute in which the raise comes to bind, nor its tax.
+	if seller.attacks && w.cfg.Attack == Foresee {
+		w.counts.dodged++
+		return true, nil
+	}
+	if !seller.attacks || w.cfg.Attack != Dodge {
+		_, err := w.step(buyer, purchase)
+		return false, err
 	}
 
-	did, err := w.step(seller, market.Reassess{License: of.number, Price: bounded(2 * of.price)})
-	if err != nil || !did {
-		return false
-	}
-	if _, err := w.step(seller, market.Reassess{License: of.number, Price: of.price}); err != nil {
-		return false
+	price := w.offers.by[of.number].price
+	if _, err := w.step(seller, market.Reassess{License: of.number, Price: bounded(2 * price)}); err != nil {
+		return false, err
 	}
 
-	w.counts.dodged++
-	return true
+	before := w.counts.refused[market.ReasonPriceRose]
+	if _, err := w.step(buyer, purchase); err != nil {
+		return false, err
+	}
+	dodged = w.counts.refused[market.ReasonPriceRose] > before
+	if dodged {
+		w.counts.dodged++
+	}
+
+	if w.offers.by[of.number].owner == seller.name {
+		_, err = w.step(seller, market.Reassess{License: of.number, Price: price})
+	}
+	return dodged, err
 }
 
 func (w *world) beforeEpoch() error {

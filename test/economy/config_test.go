@@ -12,6 +12,7 @@ const (
 	Split   Attack = "split"   // one owner uses many names, each with a minimal license, to get the payout many times
 	Time    Attack = "time"    // three in five holders raise their prices just before each epoch and lower them afterward
 	Dodge   Attack = "dodge"   // holders declare low prices, and raise them when they notice a buyer
+	Foresee Attack = "foresee" // the same, but they notice it so early that the raised price binds
 	Collude Attack = "collude" // a hoarder splits its money among many names, so that none exceeds the mean
 )
 

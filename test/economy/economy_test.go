@@ -16,6 +16,7 @@ func simulate(t *testing.T, cfg Config) *Report {
 	t.Logf("seed %d %-8s worst %.3f settled %.3f served %.2f welfare %.3f sales %d refused %d dodged %d; attackers %d: units %.3f declared %.3f net %.0f of %.0f (%.3f/h, %.3f a unit-hour), honest %.3f/h, %.3f",
 		cfg.Seed, r.Attack, r.GiniWorst, r.GiniSettle, r.Served, r.Welfare, r.Sales, r.Refused, r.Dodged, r.Attackers, r.AttackerUnits, r.AttackerDeclared,
 		r.AttackerNet, r.AttackerPurse, r.AttackerNetHour, r.AttackerUnitHour, r.HonestNetHour, r.HonestUnitHour)
+	t.Logf("Gini of holdings %.3f, largest share %.2f, welfare of first come %.3f", r.HoldingsGini, r.Largest, r.FirstCome)
 	return r
 }
 
@@ -29,7 +30,7 @@ func TestAttacks(t *testing.T) {
 	}
 
 	reports := map[Attack]*Report{}
-	for _, a := range []Attack{Calm, Hoard, Split, Time, Dodge, Collude} {
+	for _, a := range []Attack{Calm, Hoard, Split, Time, Dodge, Foresee, Collude} {
 		cfg.Attack = a
 		r := simulate(t, cfg)
 		reports[a] = r
@@ -38,13 +39,17 @@ func TestAttacks(t *testing.T) {
 		}
 	}
 
-	if r := reports[Hoard]; r.AttackerDeclared > 0.25 || r.AttackerNet >= 0 {
-		t.Errorf("one owner declares %.2f of all, and gains %.0f", r.AttackerDeclared, r.AttackerNet)
+	if r := reports[Hoard]; r.AttackerDeclared > 0.25 || r.Largest > 0.25 || r.AttackerNet >= 0 {
+		t.Errorf("one owner declares %.2f of all, holds %.2f, and gains %.0f", r.AttackerDeclared, r.Largest, r.AttackerNet)
 	}
-	if r := reports[Split]; r.AttackerNet <= 0 {
-		t.Errorf("names at the floor gain %.0f: that names pay is what the document warns of", r.AttackerNet)
+	if r := reports[Split]; r.AttackerNet >= 0 {
+		t.Errorf("names at the lowest price gain %.0f, want a loss, since others buy their units", r.AttackerNet)
 	}
-	if r := reports[Dodge]; r.Dodged == 0 || r.AttackerNetHour <= r.HonestNetHour {
+	if r, early := reports[Dodge], reports[Foresee]; r.Dodged != 0 || r.AttackerNet >= 0 || r.Served <= early.Served {
+		t.Errorf("late raises dodge %d sales, gain %.0f and leave %.2f of demand served; want none, a loss, and above %.2f",
+			r.Dodged, r.AttackerNet, r.Served, early.Served)
+	}
+	if r := reports[Foresee]; r.Dodged == 0 || r.AttackerNetHour <= r.HonestNetHour {
 		t.Errorf("who dodges %d sales gains %.2f an hour, others %.2f", r.Dodged, r.AttackerNetHour, r.HonestNetHour)
 	}
 	if r := reports[Collude]; r.AttackerUnits < 2*reports[Hoard].AttackerUnits || r.AttackerNet >= 0 || r.HonestNetHour <= 0 {

@@ -17,14 +17,16 @@ type Report struct {
 	Capacity int64 // units
 	Hours    []Hour
 
-	GiniWorst  float64 // highest before an epoch
-	GiniSettle float64 // highest after an epoch
-	Served     float64 // units that honest owners held, relative to what they wanted
-	Welfare    float64 // value of the units to those who used them, relative to the best possible distribution
-	FirstCome  float64 // the same if units were free and went to whoever asks first
-	Sales      int
-	Refused    int
-	Dodged     int // sales that a seller escaped
+	GiniWorst    float64 // highest before an epoch
+	GiniSettle   float64 // highest after an epoch
+	HoldingsGini float64 // highest plain coefficient of holdings after an epoch
+	Largest      float64 // highest share of the capacity that one owner held after an epoch
+	Served       float64 // units that honest owners held, relative to what they wanted
+	Welfare      float64 // value of the units to those who used them, relative to the best possible distribution
+	FirstCome    float64 // the same if units were free and went to whoever asks first
+	Sales        int
+	Refused      int
+	Dodged       int // sales that a seller escaped
 
 	Attackers        int     // names
 	AttackerUnits    float64 // average share of all units
@@ -46,9 +48,7 @@ type Hour struct {
 	GiniAfter  float64
 	Holders    int64
 	Mean       float64 // declared value per holder
-	Cap        float64 // 0 if no price was lowered
-	Lowered    int64
-	Lifted     int64
+	Freed      int64   // units
 	UnitPrice  float64 // median declared price of a unit
 	Treasury   float64
 	Tax        float64 // paid out in equal parts
@@ -68,6 +68,7 @@ func credits(micro int64) float64 { return float64(micro) / market.Credit }
 type totals struct {
 	sum                       int64 // balances
 	units, declared           int64
+	largest                   int64 // units of one owner
 	attackersUnits            int64
 	attackersDeclared         int64
 	wanted, got               int64 // units, by honest owners
@@ -97,6 +98,7 @@ func (w *world) totals() (*totals, error) {
 
 		s.sum += h.Balance
 		s.units += units
+		s.largest = max(s.largest, units)
 		s.declared += h.Value
 		o.unitHours += units
 		for i := range licenses {
@@ -166,7 +168,7 @@ func (w *world) measure(load float64, before market.Gini, settled *market.Settle
 		return err
 	}
 
-	head, gini := w.market.Head(), w.market.Gini()
+	head := w.market.Head()
 	refused := 0
 	for _, n := range w.counts.refused {
 		refused += n
@@ -176,12 +178,10 @@ func (w *world) measure(load float64, before market.Gini, settled *market.Settle
 		Hour:       w.hour + 1,
 		Load:       load,
 		GiniBefore: before.Float64(),
-		GiniAfter:  settled.After.Float64(),
-		Holders:    gini.Holders(),
-		Mean:       credits(gini.Total() / max(gini.Holders(), 1)),
-		Cap:        credits(settled.Cap),
-		Lowered:    settled.Lowered,
-		Lifted:     settled.Lifted,
+		GiniAfter:  settled.After.Gate.Float64(),
+		Holders:    head.Holders,
+		Mean:       credits(head.Declared / max(head.Holders, 1)),
+		Freed:      settled.Freed,
 		UnitPrice:  s.median(),
 		Treasury:   credits(head.Treasury),
 		Tax:        credits(settled.PaidOut),
@@ -198,10 +198,12 @@ func (w *world) measure(load float64, before market.Gini, settled *market.Settle
 	r := w.report
 	r.Hours = append(r.Hours, h)
 	r.GiniWorst, r.GiniSettle = math.Max(r.GiniWorst, h.GiniBefore), math.Max(r.GiniSettle, h.GiniAfter)
+	r.HoldingsGini = max(r.HoldingsGini, settled.After.Holdings.Float64())
+	r.Largest = max(r.Largest, share(s.largest, r.Capacity))
 	r.Sales += h.Sales
 	r.Refused += refused
 	r.Dodged += w.counts.dodged
-	if settled.After.Exceeds(market.GiniLimitPercent) || s.sum+head.Treasury+head.Pot != head.Supply {
+	if settled.After.Gate.Exceeds(market.GiniLimitPercent) || s.sum+head.Treasury+head.Pot != head.Supply {
 		r.Broken++
 	}
 	return nil

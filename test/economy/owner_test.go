@@ -1,11 +1,9 @@
 package economy
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 
 	"github.com/bizra/bizra/fsm/market"
 )
@@ -67,7 +65,7 @@ func bounded(price int64) int64 { return min(max(price, market.Credit), market.V
 // honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licenses,
 // and gets missing units from the market or the cheapest seller if they are worth the price.
 func honest(w *world, o *owner) error {
-	h, licenses, units, err := w.held(o)
+	_, licenses, units, err := w.held(o)
 	if err != nil {
 		return err
 	}
@@ -75,11 +73,10 @@ func honest(w *world, o *owner) error {
 	spare := units - o.wants
 	for i := range licenses {
 		l := &licenses[i]
-		if !w.cfg.KeepLots && l.Quantity > unitsOfOffer && l.Quantity > tooLarge*o.wants { // a license cannot be split, but part of its units can be licensed again
+		if !w.cfg.KeepLots && l.Quantity > unitsOfOffer && l.Quantity > tooLarge*o.wants {
 			if _, err := w.step(o, market.Release{License: l.Number}); err != nil {
 				return err
 			}
-			h.Value -= l.Price
 			spare -= l.Quantity
 			units -= l.Quantity
 			continue
@@ -93,12 +90,7 @@ func honest(w *world, o *owner) error {
 		if price == l.Price && w.now-l.DeclaredMillis < renewMillis {
 			continue
 		}
-		if err := w.declare(o, price, h.Value-l.Price, func(price int64) market.Action {
-			return market.Reassess{
-				License: l.Number,
-				Price:   price,
-			}
-		}); err != nil {
+		if _, err := w.step(o, market.Reassess{License: l.Number, Price: price}); err != nil {
 			return err
 		}
 	}
@@ -133,46 +125,33 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 	units = min(units, unitsOfOffer)
 	left := w.market.Rules().Capacity[resource] - w.market.Head().Issued[resource]
 	if take := min(units, left, free/unitPrice); take > 0 && o.value*horizonHours >= unitPrice {
-		return take, w.declare(o, o.asks(take), h.Value, func(price int64) market.Action {
-			return market.Issue{Resource: resource, Quantity: take, Price: price}
-		})
+		_, err := w.step(o, market.Issue{Resource: resource, Quantity: take, Price: o.asks(take)})
+		return take, err
 	}
 
 	for _, at := range w.cheapest(o, units, free) {
-		if w.dodges(w.named(at.owner), at) {
-			continue
+		if dodged, err := w.buy(o, at); err != nil || !dodged {
+			return at.quantity, err
 		}
-		return at.quantity, w.declare(o, o.asks(min(at.quantity, units)), h.Value, func(price int64) market.Action {
-			return market.Buy{License: at.number, Limit: at.price, Price: price}
-		})
 	}
 
 	return 0, nil
 }
 
-// cheapest returns the offers that an owner would accept, cheapest first. The price of a license is divided by the
-// units that the owner would use.
-func (w *world) cheapest(o *owner, units, free int64) []offer {
-	type use struct {
-		offer
-		perUse float64
-	}
-	var list []use
+// cheapest returns the offers for at most some units that an owner would accept, cheapest first.
+func (w *world) cheapest(o *owner, units, free int64) (best []offer) {
 	seen := 0
 	w.offers.tree.Scan(func(at offer) bool {
-		seen++
-		perUse := float64(at.price) / float64(min(at.quantity, units))
-		if at.owner != o.name && at.price <= free && perUse <= o.value*horizonHours {
-			list = append(list, use{at, perUse})
+		if at.perUnit > o.value*horizonHours {
+			return false
 		}
-		return at.perUnit <= o.value*horizonHours && seen < offersSeen
-	})
 
-	slices.SortStableFunc(list, func(a, b use) int { return cmp.Compare(a.perUse, b.perUse) })
-	best := make([]offer, min(len(list), offersTried))
-	for i := range best {
-		best[i] = list[i].offer
-	}
+		seen++
+		if part := at.part(units); at.owner != o.name && part.price <= free {
+			best = append(best, part)
+		}
+		return seen < offersSeen && len(best) < offersTried
+	})
 	return best
 }
 
@@ -185,27 +164,6 @@ func (w *world) named(name string) *owner {
 		panic("economy: unknown owner " + name)
 	}
 	return w.attackers[i]
-}
-
-// declare takes a step that declares a price, in addition to the value of the owner's other licenses. If the market
-// refuses the price as too high or too low, the owner tries the nearest allowed one.
-func (w *world) declare(o *owner, price, others int64, step func(price int64) market.Action) error {
-	did, err := w.step(o, step(price))
-	if did || err != nil {
-		return err
-	}
-
-	least, sure := w.market.Admission()
-	second := bounded(sure - others)
-	if price+others < least {
-		second = bounded(least - others + least/20)
-	}
-	if second == price || second > price && price+others >= least {
-		return nil
-	}
-
-	_, err = w.step(o, step(second))
-	return err
 }
 
 // exchange lets owners that are short of credits buy some from others outside the market.

@@ -50,6 +50,15 @@ type offer struct {
 	owner    string
 }
 
+// part returns the offer for at most some of its units.
+func (o offer) part(units int64) offer {
+	if units < o.quantity {
+		o.price = (o.price*units + o.quantity - 1) / o.quantity
+		o.quantity = units
+	}
+	return o
+}
+
 // offers holds all licenses, cheapest unit first.
 type offers struct {
 	tree *btree.BTreeG[offer]
@@ -121,13 +130,17 @@ func newWorld(cfg Config) (*world, error) {
 	return w, nil
 }
 
-// step applies an action to the market. A refusal is counted and is not an error.
+// step applies an action to the market. A refusal is counted and is not an error. An owner whom the Gini limit
+// refuses asks for half the units.
 func (w *world) step(o *owner, a market.Action) (did bool, err error) {
-	out, err := w.market.Apply(w.now, market.Actor{Owner: o.name, Ihsan: 1}, a)
+	out, err := w.market.Apply(w.now, market.Actor{Owner: o.name}, a)
 	w.counts.steps++
 	var refusal *market.RefusedError
 	if errors.As(err, &refusal) {
 		w.counts.refused[refusal.Reason]++
+		if less, ok := halved(a); ok && refusal.Reason == market.ReasonGini {
+			return w.step(o, less)
+		}
 		return false, nil
 	}
 	if err != nil {
@@ -147,7 +160,12 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 			return false, fmt.Errorf("economy: %w", err)
 		}
 		w.offers.put(&l)
-		if _, bought := a.(market.Buy); bought {
+		if buy, bought := a.(market.Buy); bought {
+			rest, _, err := w.market.License(buy.License)
+			if err != nil {
+				return false, fmt.Errorf("economy: %w", err)
+			}
+			w.offers.put(&rest)
 			w.counts.sales++
 		}
 	case market.Release:
@@ -155,6 +173,22 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	}
 
 	return true, nil
+}
+
+// halved returns an action for half the units, if it has several.
+func halved(action market.Action) (market.Action, bool) {
+	switch a := action.(type) {
+	case market.Issue:
+		a.Price = bounded(a.Price * (a.Quantity / 2) / a.Quantity)
+		a.Quantity /= 2
+		return a, a.Quantity > 0
+	case market.Buy:
+		a.Price = bounded(a.Price * (a.Quantity / 2) / a.Quantity)
+		a.Quantity /= 2
+		return a, a.Quantity > 0
+	default:
+		return nil, false
+	}
 }
 
 func (w *world) holder(o *owner) (market.Holder, error) {
@@ -224,7 +258,7 @@ func (w *world) playHour() error {
 		return err
 	}
 
-	before := w.market.Gini()
+	before := w.market.Inequality(resource).Gate
 	w.now = int64(w.hour+1) * hourMillis
 	settled, err := w.market.Epoch(w.now)
 	if err != nil {
@@ -242,7 +276,7 @@ func (w *world) playHour() error {
 	return w.afterEpoch()
 }
 
-// listOffers lists all licenses again, since an epoch may change any price.
+// listOffers lists all licenses again, since an epoch may shrink any license.
 func (w *world) listOffers() error {
 	w.offers = newOffers()
 	for _, o := range w.owners {

@@ -76,7 +76,7 @@ done
 (($(low snr_claimed) > 0 && $(low snr_measured) > 0 && $(low agent_pass_rate) > 0)) || fail "the node's metrics do not show an agent with a low SNR"
 
 # Gini: one of five owners buys until the region denies. The coefficient stays at or below 0.35.
-start gini --market-supply 1000000 --market-resource gpu=1000@1
+start gini --market-supply 1000000 --market-resource gpu=64@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key
 	bizra agent register --operator-key gini/operators/gini.key --owner $owner --agent $owner=$owner.key
@@ -85,6 +85,7 @@ for owner in a b c d e; do
 done >/dev/null
 while bizra market buy gpu 1 --price 5 --key a.key --agent-id a >receipts 2>&1; do :; done
 gini=$(bizra market show --json | jq .gini_ppm)
-echo "Gini: $gini millionths after one owner bought all that it could; the gate is 350000"
+holdings=$(bizra market show --json | jq .holdings_gini_ppm)
+echo "Gini: $gini millionths ($holdings of holdings) after one owner bought all that it could; the gate is 350000"
 ((gini <= 350000)) || fail "the market is too unequal"
 grep -q REJECT_ADL_GINI_EXCEEDED receipts || fail "something else than the Gini limit stopped the owner: $(cat receipts)"

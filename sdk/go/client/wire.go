@@ -78,7 +78,6 @@ type (
 	MemoryQuery        = wire.MemoryQuery
 	Network            = wire.Network
 	NetworkRegion      = wire.NetworkRegion
-	NewcomerMay        = wire.NewcomerMay
 	Node               = wire.Node
 	Outlook            = wire.Outlook
 	ParentStatus       = wire.ParentStatus

@@ -149,11 +149,16 @@ func Reassess(license, priceMicro int64) Action {
 	return Action{Name: action.MarketReassess, Data: map[string]any{"license": license, "price_micro": priceMicro}}
 }
 
-// Buy buys a license for at most limitMicro, and declares its new price.
-func Buy(license, limitMicro, priceMicro int64) Action {
+// Buy buys units of a license from its holder, if they cost at most limitMicro, and declares a price for them.
+func Buy(license, units, limitMicro, priceMicro int64) Action {
 	return Action{
 		Name: action.MarketBuy,
-		Data: map[string]any{"license": license, "limit_micro": limitMicro, "price_micro": priceMicro},
+		Data: map[string]any{
+			"license":     license,
+			"quantity":    units,
+			"limit_micro": limitMicro,
+			"price_micro": priceMicro,
+		},
 	}
 }
 

@@ -202,7 +202,7 @@ _PROOF = {
     "trials?": Many(text(72), 64, 1),
     "beyond?": {"limit value": INT},
     "market?": {"lapsed revoked": Many(INT, 128), "license": OrNull(INT), "paid_micro tax_micro": INT},
-    "unlicensed?": {"asked held": INT, "owner": text(256), "resource": _RESOURCES},
+    "unlicensed?": {"asked held reserved": INT, "owner": text(256), "resource": _RESOURCES},
 }
 OUTCOMES = {
     "proof": _PROOF,
@@ -215,7 +215,7 @@ OUTCOMES = {
         "from to": _BREAKER,
     },
     "epoch": {
-        "cap_micro declared_micro each_micro epochs floor_micro gini_after_ppm gini_before_ppm holders lapsed lifted lowered "
+        "declared_micro each_micro epochs freed gini_after_ppm gini_before_ppm holders holdings_gini_ppm lapsed "
         "number paid_micro pot_micro revoked tax_micro treasury_micro": INT
     },
     "document": {"digest": HASH, "endorsements": ENDORSEMENTS, "report": HASH + "|", "round seen version": INT, "step": text(16)},

@@ -61,14 +61,14 @@ const proofOutcome = object({
   targets: optional(object({ measured_snr: float, ...wholes("noise signal") })),
   beyond: optional(object(wholes("limit value"))),
   market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),
-  unlicensed: optional(object({ ...wholes("asked held"), owner: text(256), resource: token(resources) })),
+  unlicensed: optional(object({ ...wholes("asked held reserved"), owner: text(256), resource: token(resources) })),
 });
 
 const otherOutcomes: Record<string, Form<unknown>> = {
   genesis: object({ ...wholes("document state_version"), document_digest: text(64) }),
   version: object({ program: text(64), state_version: whole }),
   breaker: object({ agent_id: text(256), from: breaker, to: breaker, ...wholes("bad fresh outcomes until"), ...floats("belief pass_rate reputation") }),
-  epoch: object(wholes("cap_micro declared_micro each_micro epochs floor_micro gini_after_ppm gini_before_ppm holders lapsed lifted lowered number " +
+  epoch: object(wholes("declared_micro each_micro epochs freed gini_after_ppm gini_before_ppm holders holdings_gini_ppm lapsed number " +
     "paid_micro pot_micro revoked tax_micro treasury_micro")),
   document: where(object({ digest: hex(32), endorsements, report: match(/^([0-9a-f]{64})?$/), step: text(16), ...wholes("round seen version") }),
     "with a report exactly in the step report", (o) => (o.step === "report") === (o.report !== "")),

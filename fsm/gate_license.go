@@ -1,0 +1,231 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/pci"
+)
+
+// A step that names a resource reserves its units until its tip moves on, for at most [market.ReservationMillis]. The
+// time limit also covers sessions that are abandoned or expire. Each owner has one record with its reservations. A
+// second record leads from the tip to the owner, because an agent of another owner may take the next step.
+
+// sweptReservationsMax is the number of reservations after which an epoch looks at no further owner, so that it fits in
+// one commit. The gate does not depend on the sweep: it drops ended reservations before it counts.
+const sweptReservationsMax = 1 << 14
+
+// reservations is the record of an owner whose units are in use.
+type reservations struct {
+	_     struct{} `cbor:",toarray"`
+	Owner string
+	Calls []reservation // oldest first
+}
+
+type reservation struct {
+	_           struct{} `cbor:",toarray"`
+	Tip         session.Hash
+	Resource    market.Resource
+	Units       int64
+	UntilMillis int64 // log time
+}
+
+func reservingTipKey(tip session.Hash) []byte { return stateKeyOf(stateReservingTip, string(tip[:])) }
+
+// checkLicenses is the License gate. It ends the reservations of the tips that a step replaces, and then reserves the
+// units that the step names. So a call can reuse the units of the call before it. A denial undoes both.
+func (m *Machine) checkLicenses(eval *evaluation) error {
+	mk, err := m.openMarket()
+	if err != nil || mk == nil {
+		return err
+	}
+
+	for _, tip := range replacedTips(&eval.act.step) {
+		if err := m.endReservation(tip); err != nil {
+			return err
+		}
+	}
+
+	if eval.act.needs.quantity == 0 {
+		return nil
+	}
+	defer m.leave(m.enter(LayerMarket))
+
+	if err := m.checkTraders(eval); err != nil {
+		return err
+	}
+	return m.reserve(mk, eval)
+}
+
+// replacedTips returns the nodes that are no longer tips after a step.
+func replacedTips(step *session.Step) []session.Hash {
+	switch step.Type {
+	case session.Branch:
+		return nil
+	case session.Merge:
+		return step.Heads
+	default:
+		return []session.Hash{step.StateHash}
+	}
+}
+
+// endReservation ends the reservation of a tip, if it has one.
+func (m *Machine) endReservation(tip session.Hash) error {
+	key := reservingTipKey(tip)
+	var owner string
+	if found, err := load(m.enc, m.scratch, key, &owner); err != nil || !found {
+		return err
+	}
+
+	rec, err := m.reservationsOf(owner)
+	if err != nil {
+		return err
+	}
+
+	m.scratch.Delete(key)
+	rec.Calls = slices.DeleteFunc(rec.Calls, func(call reservation) bool { return call.Tip == tip })
+	return m.putReservations(rec)
+}
+
+// reserve reserves the units that a step names, or denies the step.
+func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
+	owner := eval.sender.agent.Owner
+	rec, err := m.reservationsOf(owner)
+	if err != nil {
+		return err
+	}
+
+	held, err := mk.Units(eval.at.log, owner)
+	if err != nil {
+		return fmt.Errorf("look up licenses: %w", err)
+	}
+
+	needs := eval.act.needs
+	reserved := m.dropEnded(rec, held, eval.at.log)
+	if needs.quantity > held[needs.kind]-reserved[needs.kind] {
+		eval.out.Unlicensed = &outcome.Unlicensed{
+			Owner:    owner,
+			Resource: needs.kind,
+			Asked:    needs.quantity,
+			Held:     held[needs.kind],
+			Reserved: reserved[needs.kind],
+		}
+		return refuse(pci.RejectADLInvalidTx, reasonUnlicensed)
+	}
+
+	// A terminated node is not a tip, so no step could end its reservation.
+	step := &eval.act.step
+	if step.To == session.Terminated {
+		return m.putReservations(rec)
+	}
+	if len(rec.Calls) >= market.ReservationsMax {
+		return refuse(pci.RejectADLInvalidTx, string(market.ReasonReservationsMax))
+	}
+
+	rec.Calls = append(rec.Calls, reservation{
+		Tip:         step.Digest,
+		Resource:    needs.kind,
+		Units:       needs.quantity,
+		UntilMillis: eval.at.log + market.ReservationMillis,
+	})
+	if err := save(m.enc, m.scratch, reservingTipKey(step.Digest), owner); err != nil {
+		return err
+	}
+	return m.putReservations(rec)
+}
+
+// dropEnded removes the reservations that have expired, and then the newest ones until the held units cover the rest.
+// It returns the units that stay reserved. The caller must store the record.
+func (m *Machine) dropEnded(
+	rec *reservations, held [market.ResourceCount]int64, logTime int64,
+) (reserved [market.ResourceCount]int64) {
+	var wanted [market.ResourceCount]int64
+	kept := rec.Calls[:0]
+	for _, call := range rec.Calls {
+		expired := logTime >= call.UntilMillis
+		if !expired {
+			wanted[call.Resource] += call.Units
+		}
+		if expired || wanted[call.Resource] > held[call.Resource] {
+			m.scratch.Delete(reservingTipKey(call.Tip))
+			continue
+		}
+
+		reserved[call.Resource] += call.Units
+		kept = append(kept, call)
+	}
+
+	rec.Calls = kept
+	return reserved
+}
+
+// trimReservations removes the ended reservations of owners that may have lost units.
+func (m *Machine) trimReservations(mk *market.Market, logTime int64, owners ...string) error {
+	for _, owner := range owners {
+		rec, err := m.reservationsOf(owner)
+		if err != nil {
+			return err
+		}
+		if len(rec.Calls) == 0 {
+			continue
+		}
+
+		held, err := mk.Units(logTime, owner)
+		if err != nil {
+			return fmt.Errorf("look up licenses: %w", err)
+		}
+
+		m.dropEnded(rec, held, logTime)
+		if err := m.putReservations(rec); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sweepReservations removes ended reservations after an epoch.
+func (m *Machine) sweepReservations(mk *market.Market, logTime int64) error {
+	enough := errors.New("enough for one epoch")
+	var owners []string
+	seen := 0
+	err := visitAll(m.marketRecords(), stateReservations, func(rec reservations) error {
+		owners = append(owners, rec.Owner)
+		seen += len(rec.Calls)
+		if seen >= sweptReservationsMax {
+			return enough
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, enough) {
+		return err
+	}
+	return m.trimReservations(mk, logTime, owners...)
+}
+
+// reservationsOf returns an owner's record, which is empty if the state has none.
+func (m *Machine) reservationsOf(owner string) (*reservations, error) {
+	rec := &reservations{Owner: owner}
+	if _, err := load(m.enc, m.scratch, stateKeyOf(stateReservations, owner), rec); err != nil {
+		return nil, err
+	}
+
+	for _, call := range rec.Calls {
+		if call.Resource >= market.ResourceCount {
+			return nil, fmt.Errorf("%w: owner %q reserves %v", market.ErrRecords, owner, call.Resource)
+		}
+	}
+	return rec, nil
+}
+
+func (m *Machine) putReservations(rec *reservations) error {
+	key := stateKeyOf(stateReservations, rec.Owner)
+	if len(rec.Calls) == 0 {
+		m.scratch.Delete(key)
+		return nil
+	}
+	return save(m.enc, m.scratch, key, rec)
+}
