@@ -270,7 +270,7 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
 		{
-			desc("gini", "Highest Gini coefficient of a resource, with free units shared: at most 0.35 after an epoch."),
+			desc("gini", "Highest Gini coefficient of a resource, free units shared: at most 0.35 after an epoch."),
 			func(s *fsm.MarketStatus) float64 { return s.Highest.Gate.Float64() },
 		},
 		{

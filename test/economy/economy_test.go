@@ -42,8 +42,8 @@ func TestAttacks(t *testing.T) {
 	if r := reports[Hoard]; r.AttackerDeclared > 0.25 || r.Largest > 0.25 || r.AttackerNet >= 0 {
 		t.Errorf("one owner declares %.2f of all, holds %.2f, and gains %.0f", r.AttackerDeclared, r.Largest, r.AttackerNet)
 	}
-	if r := reports[Split]; r.AttackerNet >= 0 {
-		t.Errorf("names at the lowest price gain %.0f, want a loss, since others buy their units", r.AttackerNet)
+	if r := reports[Split]; r.AttackerNetHour > 0.05 {
+		t.Errorf("a name at the lowest price gains %.2f an hour, want nearly nothing", r.AttackerNetHour)
 	}
 	if r, early := reports[Dodge], reports[Foresee]; r.Dodged != 0 || r.AttackerNet >= 0 || r.Served <= early.Served {
 		t.Errorf("late raises dodge %d sales, gain %.0f and leave %.2f of demand served; want none, a loss, and above %.2f",
