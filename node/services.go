@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/analysis"
@@ -132,12 +133,12 @@ func (n *Node) startServices() (err error) {
 }
 
 // onAppended implements submit.Config.Appended.
-func (n *Node) onAppended(proof *pci.Envelope, receipt *fsm.Receipt) {
-	n.metrics.Appended(proof, receipt)
+func (n *Node) onAppended(proof *pci.Envelope, analyzed *outcome.Analysis, receipt *fsm.Receipt) {
+	n.metrics.Appended(receipt)
 
 	index := n.activity.Load()
 	if index != nil {
-		index.Offer(proof, receipt)
+		index.Offer(proof, analyzed, receipt)
 	}
 }
 

@@ -94,7 +94,7 @@ func (q *Queue) proposeEntries() {
 		q.entries++
 		q.mu.Unlock()
 
-		command, decoded := encode(stamp, batch)
+		command, decoded, analyses := encode(stamp, batch)
 		start := time.Now()
 		region.Propose(command, decoded, textsOf(batch), func(result *fsm.Result, err error) {
 			if q.cfg.Traces != nil {
@@ -102,7 +102,7 @@ func (q *Queue) proposeEntries() {
 			}
 			q.decided(batch, result, err, time.Since(start))
 			if err == nil {
-				q.reportAppended(decoded, result.Receipts)
+				q.reportAppended(decoded, analyses, result.Receipts)
 			}
 		})
 	}
@@ -110,30 +110,30 @@ func (q *Queue) proposeEntries() {
 
 // reportAppended passes the proofs that became ledger entries to Config.Appended. Their senders already have the
 // answer.
-func (q *Queue) reportAppended(proofs []*pci.Envelope, receipts []fsm.Receipt) {
+func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analysis, receipts []fsm.Receipt) {
 	if q.cfg.Appended == nil || len(proofs) != len(receipts) {
 		return
 	}
 	for i := range receipts {
 		if r := &receipts[i]; r.HasEntry && !r.Repeated {
-			q.cfg.Appended(proofs[i], r)
+			q.cfg.Appended(proofs[i], analyses[i], r)
 		}
 	}
 }
 
-func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.Envelope) {
+func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.Envelope, analyses []*outcome.Analysis) {
 	canonical := make([][]byte, len(batch))
 	decoded = make([]*pci.Envelope, len(batch))
-	analyses := make([]*outcome.Analysis, len(batch))
+	analyses = make([]*outcome.Analysis, len(batch))
 	for i, p := range batch {
 		decoded[i] = p.of.envelopes[p.at]
 		canonical[i] = decoded[i].Canonical()
 		analyses[i] = p.of.tasks[p.at].result
 	}
 	if document := batch[0].of.document; document != nil {
-		return fsm.EncodeAdopt(stampMillis, canonical[0], document), decoded
+		return fsm.EncodeAdopt(stampMillis, canonical[0], document), decoded, analyses
 	}
-	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded
+	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded, analyses
 }
 
 func textsOf(batch []proof) [][]detached.Text {

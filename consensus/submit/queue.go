@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -72,7 +73,7 @@ type Config struct {
 	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
 	Overloaded func(proofs int)                     // refused because of overload
 	// Appended is called on the leader with each proof that became a new ledger entry. It may be nil.
-	Appended func(*pci.Envelope, *fsm.Receipt)
+	Appended func(*pci.Envelope, *outcome.Analysis, *fsm.Receipt)
 
 	// Traces records the steps of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder

@@ -10,11 +10,11 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -98,13 +98,13 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 
 // Meaning explains a reason that is no rule in force.
 func (t *tally) Meaning() string {
+	if meaning := describe.BuiltInRule(t.Name); meaning != "" {
+		return meaning
+	}
+
 	switch t.Name {
 	case "fate-below-min":
 		return "The call contradicted its input, hid a demanded input, or claimed a click without being attended."
-	case fate.BreakerRuleName:
-		return "The agent’s circuit breaker was open, so the call required approval."
-	case fate.SNRRuleName:
-		return "The call’s SNR was below the FATE threshold, so it required approval."
 	case "budget-exceeded":
 		return "The session had made all the calls of its tier."
 	case "unlicensed":
@@ -140,7 +140,7 @@ func (m tallies) addToRules(c *client.CallCount, day int) (asks bool) {
 	}
 
 	decider := m.of(c.Rule)
-	isBuiltIn := c.Rule == fate.BreakerRuleName || c.Rule == fate.SNRRuleName
+	isBuiltIn := describe.BuiltInRule(c.Rule) != ""
 	ruleAsks := decider.Rule != nil && decider.Rule.Decision == effect.Ask
 	asks = isBuiltIn || ruleAsks
 	decider.add(c, day, asks)

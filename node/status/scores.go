@@ -5,7 +5,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/instrument"
-	"github.com/bizra/bizra/pci"
 )
 
 // scores are the metrics of what the gates computed. Only the leader that proposed a proof records it, so the sum over
@@ -43,7 +42,7 @@ func newScores(s *instrument.Set) scores {
 }
 
 // Appended records the scores of a new ledger entry.
-func (m *scores) Appended(_ *pci.Envelope, r *fsm.Receipt) {
+func (m *scores) Appended(r *fsm.Receipt) {
 	if r.Fate != nil {
 		m.composite.Observe(r.Fate.Composite)
 		for i, score := range r.Fate.Scores.All() {

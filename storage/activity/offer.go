@@ -2,7 +2,6 @@ package activity
 
 import (
 	"bytes"
-	"encoding/json"
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
@@ -15,8 +14,8 @@ const offeredBytesMax = 16 << 20 // of the envelopes that wait for the index
 
 // Offer gives the index a proof that has just become a ledger entry, so that it need not decode the entry again. That
 // is about half of its work. An offer is only a hint: the index uses it if it encodes to the bytes in the ledger.
-// Offer does not wait for the index. The arguments must not change afterward.
-func (x *Index) Offer(proof *pci.Envelope, r *fsm.Receipt) {
+// Offer does not wait for the index. The arguments must not change afterward. analysis may be nil.
+func (x *Index) Offer(proof *pci.Envelope, analysis *outcome.Analysis, r *fsm.Receipt) {
 	select {
 	case <-x.wanted:
 	default:
@@ -24,6 +23,7 @@ func (x *Index) Offer(proof *pci.Envelope, r *fsm.Receipt) {
 	}
 
 	e := &fsm.Entry{Kind: fsm.EntryProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof}
+	e.Analysis = analysis
 	e.AheadMillis = r.AheadMillis
 	e.Outcome.Code = r.Code
 	e.Outcome.Reason = r.Reason
@@ -64,29 +64,12 @@ func (o *offers) decode(index int64, raw []byte) (*fsm.Entry, error) {
 	o.mu.Unlock()
 
 	if offered != nil {
-		offered.Analysis = analysisIn(raw)
 		o.encoded = offered.AppendCanonical(o.encoded[:0])
 		if bytes.Equal(o.encoded, raw) {
 			return offered, nil
 		}
 	}
 	return fsm.ParseEntry(raw)
-}
-
-// analysisIn returns the analysis in an entry's bytes, which a receipt does not have, or nil. An envelope can imitate
-// the field, so the result is only a guess until the caller has compared the bytes.
-func analysisIn(raw []byte) *outcome.Analysis {
-	_, rest, found := bytes.Cut(raw, []byte(`,"input_analysis":`))
-	if !found {
-		return nil
-	}
-
-	text, _, _ := bytes.Cut(rest, []byte(`,"kind":`))
-	var analysis outcome.Analysis
-	if json.Unmarshal(text, &analysis) != nil {
-		return nil
-	}
-	return &analysis
 }
 
 // dropBefore forgets the entries before an index.

@@ -8,7 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -17,6 +19,7 @@ import (
 type busyLedger struct {
 	*fsm.Machine
 	proofs   []*pci.Envelope
+	analyses []*outcome.Analysis
 	receipts []fsm.Receipt
 }
 
@@ -39,6 +42,7 @@ func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *
 				proof := agent.Sign("session.transition", fsmtest.Transition(fmt.Sprint("s", i), to), last[i].Head)
 				last[i] = r.Accept(proof)
 				l.proofs = append(l.proofs, proof)
+				l.analyses = append(l.analyses, analysis.New(l.Policy()).Analyze(proof.Payload.Data, nil))
 				l.receipts = append(l.receipts, last[i])
 			}
 			grown(l)
@@ -82,8 +86,8 @@ func TestShortcutsChangeNoAnswer(t *testing.T) {
 
 	for name, offer := range map[string]func(x *Index, i int){
 		"no offers":    func(*Index, int) {},
-		"true offers":  func(x *Index, i int) { x.Offer(l.proofs[i], &l.receipts[i]) },
-		"false offers": func(x *Index, i int) { x.Offer(l.proofs[0], &l.receipts[i]) },
+		"true offers":  func(x *Index, i int) { x.Offer(l.proofs[i], l.analyses[i], &l.receipts[i]) },
+		"false offers": func(x *Index, i int) { x.Offer(l.proofs[0], l.analyses[i], &l.receipts[i]) },
 	} {
 		x := wantedIndex(t)
 		for i := range l.proofs {
@@ -107,7 +111,7 @@ func TestOffersAreUsedAndLimited(t *testing.T) {
 	proof, receipt := l.proofs[0], l.receipts[0]
 	fitting := offeredBytesMax / len(proof.Canonical())
 	for range fitting + 1 {
-		x.Offer(proof, &receipt)
+		x.Offer(proof, l.analyses[0], &receipt)
 		receipt.Index++
 	}
 	if len(x.offers.byIndex) != fitting {
@@ -128,7 +132,7 @@ func BenchmarkBusyLedger(b *testing.B) {
 	for b.Loop() {
 		x := wantedIndex(b)
 		for i, proof := range l.proofs {
-			x.Offer(proof, &l.receipts[i])
+			x.Offer(proof, l.analyses[i], &l.receipts[i])
 		}
 		readAll(b, x, l)
 	}

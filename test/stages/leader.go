@@ -201,7 +201,7 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	for i := range receipts {
 		costs.err = cmp.Or(costs.err, workload.CheckGated(&receipts[i].Details))
 		batch[i].head = receipts[i].Head
-		l.index.Offer(proofs[i], &receipts[i])
+		l.index.Offer(proofs[i], analyses[i], &receipts[i])
 	}
 }
 

@@ -124,6 +124,18 @@ func EntryGates(entry *wire.Entry) []Gate {
 	return gates
 }
 
+// BuiltInRule says why one of the FATE gate's own rules required approval. It returns "" for any other name.
+func BuiltInRule(name string) string {
+	switch name {
+	case fate.BreakerRuleName:
+		return "The agent’s circuit breaker was open, so the call required approval."
+	case fate.SNRRuleName:
+		return "The call’s SNR was below the FATE threshold, so it required approval."
+	default:
+		return ""
+	}
+}
+
 // Budget says how many calls a session has made: "12 of 1,134 (macro)".
 func Budget(budget outcome.Budget) string {
 	return fmt.Sprintf("%s of %s (%v)", Number(budget.Calls), Number(budget.Limit), budget.Tier)
