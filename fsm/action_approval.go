@@ -43,6 +43,7 @@ type approval struct {
 	_           struct{} `cbor:",toarray"`
 	Call        [32]byte
 	Effects     [32]byte // digest of the effects of the call
+	Binding     [32]byte // see [evaluation.binding]
 	UntilMillis int64    // when it expires, by the leader's clock
 	AheadMillis int64    // how far log time was ahead of that clock when the approval was granted
 	Once        bool     // valid for one transition
@@ -92,9 +93,13 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 		o.Fault("data.effects is missing: an approval names the effects of the call")
 	}
 
-	p.Effects = digestOfEffects(effect.ReadList(o))
+	p.Effects = digestOfEffects(effect.ReadUnion(o))
 	p.UntilMillis = o.Int("until")
 	p.Once = o.Bool("once")
+
+	if o.Has("binding") && !pci.DecodeHex(p.Binding[:], o.Text("binding", 64)) {
+		o.Fault("data.binding must be 64 lower-case hexadecimal digits")
+	}
 }
 
 // digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted
@@ -112,7 +117,8 @@ func (p *approval) standing() bool { return p.UntilMillis == 0 }
 func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
 
 // covers reports whether an approval is for an action. asked is the request of the call that the action names.
-func (p *approval) covers(act *parsedAction, asked *callState) bool {
+func (p *approval) covers(eval *evaluation, asked *callState) bool {
+	act := eval.act
 	w := &act.work
 	isMemory := act.name == action.MemoryStore
 	switch {
@@ -120,15 +126,16 @@ func (p *approval) covers(act *parsedAction, asked *callState) bool {
 		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
 		// it. It covers no memory, because nobody has read its text.
 		return !isMemory && len(w.asking) == 1 && constitution.RuleDigest(w.asking[0]) == p.Effects
-	case p.Effects != digestOfEffects(w.effects):
+	case p.Effects != digestOfEffects(w.effects), p.Binding != eval.binding():
 		return false
 	case p.Request != 0:
 		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
-		sameTerms := asked.Terms == act.work.terms(act.name) || asked.Terms == act.work.terms(action.SessionTransition)
+		sameTerms := asked.Terms == act.terms(act.name) || asked.Terms == act.terms(action.SessionTransition)
 		return p.Request == asked.Entry && sameTerms
 	}
 
-	// Without a request, only the effects are bound, and no time has run. The id of a memory binds all of it.
+	// Without a request, no time has run, and a private call is bound only by its effects.
+	// The id of a memory binds all of it.
 	needsRequest := slices.ContainsFunc(w.asking, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
@@ -338,7 +345,8 @@ func (p *approval) repeats(old *approval) bool {
 		return false
 	}
 
-	sameTerms := old.Effects == p.Effects && old.UntilMillis == p.UntilMillis && old.Once == p.Once
+	sameCall := old.Effects == p.Effects && old.Binding == p.Binding
+	sameTerms := sameCall && old.UntilMillis == p.UntilMillis && old.Once == p.Once
 	sameRequest := p.Request == 0 || p.Request == old.Request
 
 	// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
@@ -364,7 +372,7 @@ func (m *Machine) checkGrant(signer *sender, granted *approval, agent *Agent, as
 		return refuse(pci.RejectInvariantFailed, reasonApprovalNotOnce)
 	case asked.state == requestGone:
 		return nil
-	case lacksEntry || granted.Effects != asked.Effects:
+	case lacksEntry || granted.Effects != asked.Effects || granted.Binding != asked.Binding:
 		return refuse(pci.RejectInvariantFailed, reasonRequestDiffers)
 	}
 	return nil
@@ -460,7 +468,7 @@ func (as *approvals) add(p approval, at moment) {
 // if the approval cannot be used.
 func (m *Machine) spendApproval(eval *evaluation) error {
 	agent := &eval.sender.agent
-	used, err := m.approvalReader().usableFor(agent, eval.act, eval.at)
+	used, err := m.approvalReader().usableFor(agent, eval)
 	if err != nil {
 		return err
 	}
@@ -479,8 +487,9 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 }
 
 // usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
-func (r approvalReader) usableFor(agent *Agent, act *parsedAction, at moment) (*approval, error) {
-	asked, err := r.callState(agent, act.work.approval.call, at)
+func (r approvalReader) usableFor(agent *Agent, eval *evaluation) (*approval, error) {
+	act := eval.act
+	asked, err := r.callState(agent, act.work.approval.call, eval.at)
 	if err != nil {
 		return nil, err
 	}
@@ -504,9 +513,9 @@ func (r approvalReader) usableFor(agent *Agent, act *parsedAction, at moment) (*
 		return nil, err
 	case p.Spent != 0:
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalSpent)
-	case p.ended(at) || !authorized:
+	case p.ended(eval.at) || !authorized:
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalExpired)
-	case !p.covers(act, &asked):
+	case !p.covers(eval, &asked):
 		return nil, refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return p, nil
@@ -557,7 +566,7 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 
 		e, err := v.proofEntry(p.Granted)
 		if err == nil {
-			shown.Effects = effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
+			shown.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
 		} else if !errors.Is(err, store.ErrPruned) {
 			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
 		}

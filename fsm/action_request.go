@@ -44,7 +44,8 @@ type request struct {
 	Agent   string   // agent_id of the replica that asked
 	Entry   int64    // index of the entry that asked
 	Effects [32]byte // their digest
-	Terms   [32]byte // see [work.terms]
+	Terms   [32]byte // see [parsedAction.terms]
+	Binding [32]byte // see [evaluation.binding]
 	Memory  bool
 	// Rules are the names of the rules that asked. Who may approve follows the rules in force, so that operators can
 	// correct the name of a team while calls wait.
@@ -165,9 +166,23 @@ func (w *work) readRequest(data *pci.Object) {
 	w.approval = claimedApproval{}
 }
 
+// binding returns [detached.Binding] of a call whose input the region received, and otherwise zero. An approval must
+// have the same value, so that of a private call cannot be used for a disclosed one.
+func (eval *evaluation) binding() [32]byte {
+	if !eval.act.work.inputReceived(eval.analysis) {
+		return [32]byte{}
+	}
+	return detached.Binding(eval.env.Payload.Data)
+}
+
+// inputReceived reports whether the region got the call's input, or a part of it.
+func (w *work) inputReceived(analysis *outcome.Analysis) bool { return w.hasInput && analysis != nil }
+
 // terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
-func (w *work) terms(actionName string) [32]byte {
+func (a *parsedAction) terms(actionName string) [32]byte {
+	w := &a.work
 	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.tool, digestOfEffects(w.effects))
+	text = fmt.Appendf(text, "%d %d\n", a.needs.kind, a.needs.quantity)
 	for _, given := range w.amounts {
 		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
 	}
@@ -222,7 +237,8 @@ func (m *Machine) askPerson(eval *evaluation) error {
 		Agent:          eval.sender.agent.ID,
 		Entry:          m.log.Size(),
 		Effects:        digestOfEffects(w.effects),
-		Terms:          w.terms(eval.act.name),
+		Terms:          eval.act.terms(eval.act.name),
+		Binding:        eval.binding(),
 		Memory:         eval.act.name == action.MemoryStore,
 		Rules:          w.askingNames(),
 		DeadlineMillis: eval.at.log + w.waitMillis(),
@@ -238,7 +254,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 			return err
 		}
 		eval.asks = &requestChange{add: next, gone: gone}
-	case earlier.Terms != next.Terms || moreRulesAsk:
+	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || moreRulesAsk:
 		// An approval of the earlier request would not let this call run. Asking again gains no time.
 		if earlier.state == outcome.RequestWaiting {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)

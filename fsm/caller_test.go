@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -52,6 +53,13 @@ func finds(effects ...effect.Effect) *outcome.Analysis {
 	return &outcome.Analysis{Guard: "test", Effects: effect.Normalize(effects)}
 }
 
+// findsRead returns the analysis of an input that certainly changes nothing.
+func findsRead(effects ...effect.Effect) *outcome.Analysis {
+	analysis := finds(effects...)
+	analysis.ReadOnly = true
+	return analysis
+}
+
 // findsAmount returns the analysis of an input whose argument "amount" has this value.
 func findsAmount(amount int64) *outcome.Analysis {
 	return &outcome.Analysis{Amounts: []outcome.Amount{{Argument: "amount", Millionths: amount * effect.AmountUnit}}}
@@ -64,6 +72,8 @@ func someAnalyses() []*outcome.Analysis {
 		{DryRun: true, Cleared: []string{"a"}, Held: []string{"b"}},
 		{Gap: outcome.GapFolders},
 		{Gap: outcome.GapPrivate},
+		{Gap: outcome.GapDisk},
+		{ReadOnly: true},
 		{Policy: "stale"},
 	}
 }
@@ -118,7 +128,7 @@ func newCaller(t *testing.T, change ...func(*federation.Document)) *caller {
 
 // sign signs a call of Bash without effects. fields has pairs of names and values; nil removes a field.
 func (c *caller) sign(fields ...any) *pci.Envelope {
-	data := map[string]any{"session": "s", "tool": "Bash", "input": "x"}
+	data := map[string]any{"region": "a", "session": "s", "tool": "Bash", "input": "x"}
 	for pair := range slices.Chunk(fields, 2) {
 		name := fmt.Sprint(pair[0])
 		switch value := pair[1].(type) {
@@ -167,10 +177,16 @@ func (c *caller) reportDenials(count int) {
 	}
 }
 
-// approve lets the operator approve the call with the ID callID(1) once.
+// approve lets the operator approve the call with the ID callID(1) once, with the default input disclosed.
 func (c *caller) approve(effects ...effect.Effect) fsm.Receipt {
+	c.t.Helper()
+	return c.approveTool("Bash", effects...)
+}
+
+func (c *caller) approveTool(tool string, effects ...effect.Effect) fsm.Receipt {
 	c.t.Helper()
 	data := approvalData(c.agent.AgentID, 1, c.now+minute, true)
 	data["effects"] = asMembers(effects)
+	data["binding"] = fmt.Sprintf("%x", detached.Binding(c.sign("tool", tool).Payload.Data))
 	return c.submit(c.byOperator(action.ApprovalGrant, data))[0]
 }

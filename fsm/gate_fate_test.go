@@ -128,7 +128,7 @@ func TestNoApprovalLiftsAFinalDenial(t *testing.T) {
 		"demands this call's input": {&outcome.Analysis{Gap: outcome.GapPrivate}, nil},
 	} {
 		c := newCaller(t)
-		wantAccepted(t, c.approve(sendsMoney))
+		wantAccepted(t, c.approveTool("refund", sendsMoney))
 
 		denied := c.gets(fateDenies, row.analysis, append(row.fields, "tool", "refund", "approval", callID(1))...)
 		if !strings.Contains(denied.Message(), says) || denied.Head != "" || denied.Budget != nil {

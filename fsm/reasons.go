@@ -144,7 +144,7 @@ var sentences = map[string]string{
 		OpenRequestsMax, RequestsMax),
 	reasonRequestUnknown: "The request in data.request no longer waits: its call has run, was withdrawn or has " +
 		"changed. `bizra approve` lists those that do.",
-	reasonRequestDiffers: "This call has a request. Its approval must have the same effects, " +
+	reasonRequestDiffers: "This call has a request. Its approval must have the same effects and data.binding, " +
 		"and the request's entry in data.request; `bizra approve` does that.",
 	reasonApproverDiffers: "A rule says who approves this call. `by: owner` needs an approver of the agent's owner. " +
 		"`by: team:NAME` needs an approver in that team, with another owner than the agent. " +
@@ -155,8 +155,9 @@ var sentences = map[string]string{
 		"have the call approved again.",
 	reasonApprovalSpent: "The approval named in data.approval has been used up, or somebody ended it; " +
 		"have the call approved again.",
-	reasonApprovalDiffers: "The approval named in data.approval is for a call with other effects, another tool or other " +
-		"amounts, or a rule needs a request for it; have this call approved.",
+	reasonApprovalDiffers: "The approval named in data.approval is for a call with another tool, input, " +
+		"folders, resource, effects or amounts, or a rule needs a request for it. " +
+		"Sign the approved input with the same salt, or have this call approved.",
 	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
 	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
 		"A rule that denies has no exceptions, and one about outside targets needs an approval for each call.",
@@ -236,7 +237,7 @@ var sentences = map[string]string{
 		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
 	session.ReasonSessionExists: "A session with this id exists; choose another id, or continue from its head.",
 	session.ReasonSessionUnknown: "No session with this id exists here, or it was idle for limits.history_days; " +
-		"to open it, set payload.state_hash to document_digest from GET /v1/policy.",
+		"to open it, set payload.state_hash and data.region to document_digest and region from GET /v1/policy.",
 	session.ReasonNotATip: "payload.state_hash is not a tip of the session, because another step came first or the " +
 		"step before it was not accepted; read the session's tips and sign again.",
 	session.ReasonOtherDocument: "payload.state_hash of session.open is not the digest of the federation document " +

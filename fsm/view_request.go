@@ -28,6 +28,7 @@ type Request struct {
 	Amounts map[string]int64 // in millionths
 	Memory  *memory.Store    // nil for a transition
 	Text    [32]byte         // digest of the text beside Entry
+	Data    pci.Value        // payload.data of a call whose input the region received; otherwise null
 
 	Rules   []string // names of the rules that asked
 	Message string   // of these rules
@@ -206,6 +207,9 @@ func (r *Request) readTerms(entry *Entry, isMemory bool) {
 	asked.read(data)
 	if entry.Analysis != nil {
 		asked.addAmounts(entry.Analysis.Amounts)
+	}
+	if asked.inputReceived(entry.Analysis) {
+		r.Data = entry.Envelope.Payload.Data
 	}
 
 	r.Text = r.Call

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -123,7 +124,7 @@ func callText(proof *client.Proof) string {
 		input, _ = pci.Parse([]byte(proof.Texts[at].Text), pci.Limits{}) // null if it is not JSON
 	}
 
-	if command := input.At("command").String(); command != "" {
+	if command := wire.CommandOf(tool, input); command != "" {
 		return fmt.Sprintf("%s %q", tool, format.Clip(command, subjectBytesMax))
 	}
 	if input.Kind() == pci.NullKind {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"math"
 	"slices"
@@ -196,6 +197,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	case opts.ask:
 		action, err = sub.ask(cmd, action)
 	case opts.approves():
+		_, _ = rand.Read(action.Seed[:]) // it never fails
 		action.Approval, err = sub.approve(cmd, opts.approverKey, action, id)
 	}
 	if err != nil {
@@ -277,13 +279,17 @@ func (s *submission) grant(ctx context.Context, id string, call client.Action) (
 		return client.Grant{}, err
 	}
 
-	return client.Grant{
+	grant := client.Grant{
 		Call:    fmt.Sprintf("%x", proof.Digest()), // unique, and never submitted
 		AgentID: s.Sender.ID(),
 		Effects: effect.Union(effect.ReadList(pci.ReadObject(data)), predicted.Added),
 		Until:   time.Now().Add(approvalLasts),
 		Once:    true,
-	}, nil
+	}
+	if found != nil && call.Input != nil {
+		grant.Binding = proof.Binding()
+	}
+	return grant, nil
 }
 
 // action returns the action that the command line describes.

@@ -178,7 +178,7 @@ rules:
 	call, asked := r.Ask(bot, "refund", `{"tool":"refund"}`, terms...)
 	r.Accept(r.Enroll("fay", "fay", "finance").Sign(action.ApprovalGrant, map[string]any{
 		"region": "a", "agent_id": "bot", "call": call, "request": asked.Index,
-		"effects": pays, "until": r.Now + 1, "once": true,
+		"effects": pays, "until": r.Now + 1, "once": true, "binding": r.Binding("refund", terms...),
 	}, ""))
 	ran := r.Call(bot, "refund", append(terms, "approval", call)...)
 

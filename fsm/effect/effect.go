@@ -245,12 +245,17 @@ func (e Effect) Fields() map[string]any {
 // ReadList reads the optional field "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize]
 // returns them. It reports faults to the object. A missing field gives nil. An empty array gives an empty slice that
 // is not nil: the call was examined and has no effects.
-func ReadList(o *pci.Object) []Effect {
+func ReadList(o *pci.Object) []Effect { return readList(o, Max) }
+
+// ReadUnion is [ReadList] for an approval, which names the signed, the analyzed and the declared effects of a call.
+func ReadUnion(o *pci.Object) []Effect { return readList(o, 2*Max+1) }
+
+func readList(o *pci.Object, countMax int) []Effect {
 	if !o.Has("effects") {
 		return nil
 	}
 
-	elems := o.Array("effects", Max)
+	elems := o.Array("effects", countMax)
 	effects := make([]Effect, 0, len(elems))
 	for i, v := range elems {
 		e := readOne(o.Element("effects", v))

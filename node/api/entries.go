@@ -231,7 +231,10 @@ func (s *Server) addAllTexts(entry *fsm.Entry, sent *wire.Sent) {
 	sent.Description = textOf(data.At("meta", "description"))
 	request := textOf(data.At("request"))
 	s.addTexts(entry.Index, &sent.Reason, &sent.Description, &sent.Input, &request)
-	if request == "" {
+
+	// The request's text is only a claim, so it must not replace an input that the region received.
+	isDisclosed := entry.Analysis != nil && data.At("input").Kind() != pci.NullKind
+	if request == "" || isDisclosed {
 		return
 	}
 

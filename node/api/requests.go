@@ -195,6 +195,7 @@ func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, erro
 		AgentID: asked.Agent.ID, Name: cmp.Or(asked.Agent.Name, asked.Agent.ID), Owner: asked.Agent.Payer(),
 		Tool: asked.Tool, Effects: asked.Effects, Rules: asked.Rules, Message: asked.Message, By: asked.By,
 		Approver: asked.Approver, Decided: asked.Decided, Once: asked.Once, Hidden: sees < seesAll,
+		Disclosed: asked.Data.Kind() != pci.NullKind,
 	}
 	if sees < seesReason {
 		return shown, nil
@@ -213,12 +214,35 @@ func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, erro
 		}
 	}
 
+	if shown.Disclosed {
+		if err := s.addBound(&shown, asked); err != nil {
+			return shown, err
+		}
+	}
+
 	text, err := s.textOf(asked.Entry, asked.Text)
 	if text.Text != "" {
 		shown.Salt = hexOf(text.Salt)
 		shown.Text = text.Text
 	}
 	return shown, err
+}
+
+// addBound adds the signed fields that an approval binds, with their attachments.
+func (s *Server) addBound(shown *wire.Request, asked *fsm.Request) error {
+	shown.Bound = detached.BoundFields(asked.Data)
+
+	for _, name := range []string{"input", "folders"} {
+		digest, _ := detached.ParseDigest(asked.Data.At(name)) // zero for a plain value
+		text, err := s.textOf(asked.Entry, digest.SHA256)
+		if err != nil {
+			return err
+		}
+		if text.Text != "" {
+			shown.Attachments = append(shown.Attachments, wire.Attachment{Salt: hexOf(text.Salt), Text: text.Text})
+		}
+	}
+	return nil
 }
 
 // textOf returns the text with a digest beside an entry, or the zero text if this node does not have it.

@@ -49,7 +49,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 	why := detached.Digest{SHA256: (&detached.Text{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
 
-	const all = "call reason amounts text"
+	const all = "call reason amounts text bound"
 	const none = "refused"
 	inboxOf := func(approver *fsmtest.Sender) string { return "/v1/approvals?approver=" + hexOf(approver.Key.Public()) }
 	targets := []string{"/v1/approvals", inboxOf(fay), inboxOf(sam), inboxOf(gone), "/v1/agents/bot/requests/" + call}

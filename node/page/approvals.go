@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/sdk/go/approver"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -219,10 +220,10 @@ func newAsk(req *request, waiting *approver.Call) ask {
 	// Short arguments come first, so that the name of a file is before its content.
 	slices.SortStableFunc(input, func(x, y approver.Argument) int { return len(x.Text) - len(y.Text) })
 	for _, arg := range input {
-		switch arg.Name {
-		case "command":
+		switch isShell := wire.IsShell(waiting.Tool); {
+		case isShell && arg.Name == "command":
 			question.Command = piecesOf(arg.Text, "")
-		case "description":
+		case isShell && arg.Name == "description":
 			question.Claim = arg.Text
 		default:
 			question.Others = append(question.Others, argument{arg.Name, piecesOf(arg.Text, "")})

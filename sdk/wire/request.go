@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -40,7 +41,12 @@ type Request struct {
 	Message string          `json:"message,omitempty"` // of these rules
 	By      []string        `json:"by,omitempty"`      // owner or team:NAME; the approver must satisfy all
 
-	// Hidden is true if the caller may not see the amounts, the text and the memory.
+	// Disclosed is true if the region received the call's input. Its approval then needs the SHA-256 of Bound.
+	Disclosed   bool         `json:"disclosed,omitempty"`
+	Bound       string       `json:"bound,omitempty"`       // JSON of the signed folders, input, resource and tool
+	Attachments []Attachment `json:"attachments,omitempty"` // those of the input and the folders
+
+	// Hidden is true if the caller may not see Bound, the attachments, the amounts, the text and the memory.
 	Hidden  bool             `json:"hidden,omitempty"`
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 	Salt    string           `json:"salt,omitempty"`
@@ -51,6 +57,12 @@ type Request struct {
 	Decided  int64  `json:"decided,omitempty"`  // index of the entry that did
 	Once     bool   `json:"once,omitempty"`     // the approval is for one use
 	Reason   string `json:"reason,omitempty"`   // of the rejection, unless it is erased
+}
+
+// Attachment is a text with the salt of its digest.
+type Attachment struct {
+	Salt string `json:"salt"`
+	Text string `json:"text"`
 }
 
 // RequestedMemory has what the id of a waiting memory covers besides its text.
@@ -73,6 +85,8 @@ type RequestText struct {
 	Folder  string          `json:"folder,omitempty"`
 	Context json.RawMessage `json:"context,omitempty"`
 	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
+
+	Resource string `json:"-"` // data.resource of a disclosed call as JSON, or ""
 }
 
 // ErrNoText is returned for a request whose text was not sent, is erased, or is hidden from the caller.
@@ -110,6 +124,8 @@ func (r *Request) Verify() error {
 
 // Details returns what the call would do, after [Request.Verify]. The arguments of a memory are its text and the fields
 // of [RequestedMemory]. The error is [ErrNoText] without a text. After any other error, do not approve the call.
+//
+// The arguments and the folder of a disclosed call are the signed ones, whatever its text says.
 func (r *Request) Details() (*RequestText, error) {
 	if r.Text == "" {
 		return nil, ErrNoText
@@ -118,7 +134,7 @@ func (r *Request) Details() (*RequestText, error) {
 		return nil, err
 	}
 
-	if r.Memory != nil {
+	if r.Memory != nil && r.Bound == "" {
 		args, err := json.Marshal(struct {
 			Text string `json:"text"`
 			*RequestedMemory
@@ -131,5 +147,53 @@ func (r *Request) Details() (*RequestText, error) {
 		return nil, fmt.Errorf("the text of call %q does not describe a call of %.80q: do not approve it",
 			ShortID(r.Call), r.Tool)
 	}
+
+	if r.Bound != "" {
+		if err := r.readBound(&details); err != nil {
+			return nil, fmt.Errorf("the signed input of call %q cannot be shown, so do not approve it: %w",
+				ShortID(r.Call), err)
+		}
+	}
 	return &details, nil
+}
+
+// readBound replaces what the request's text claims by what the approval would bind.
+func (r *Request) readBound(details *RequestText) error {
+	bound, err := pci.Parse([]byte(r.Bound), pci.Limits{})
+	if err != nil || bound.At("tool").String() != r.Tool {
+		return errors.New("it belongs to another call")
+	}
+
+	input, inputErr := r.resolve(bound.At("input"))
+	folders, foldersErr := r.resolve(bound.At("folders"))
+	if err := cmp.Or(inputErr, foldersErr); err != nil {
+		return err
+	}
+
+	details.Args = input.AppendCanonical(nil)
+	details.Folder = cmp.Or(folders.At("dir").String(), details.Folder)
+	if resource := bound.At("resource"); resource.Kind() != pci.NullKind {
+		details.Resource = resource.Canonical()
+	}
+	return nil
+}
+
+// resolve returns a signed field, or the JSON in its attachment if the field is a digest.
+func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
+	if digest, isDigest := detached.ParseDigest(field); isDigest {
+		at := slices.IndexFunc(r.Attachments, func(a Attachment) bool {
+			text := detached.Text{Text: a.Text}
+			return pci.DecodeHex(text.Salt[:], a.Salt) && text.Sum() == digest.SHA256
+		})
+		if at < 0 {
+			return field, errors.New("an attachment is missing or erased")
+		}
+		field, err = pci.Parse([]byte(r.Attachments[at].Text), pci.Limits{BytesMax: detached.SubmissionBytesMax})
+	}
+
+	// The sender could hold back such a part now, and send it with the approved call.
+	if len(detached.In(field)) > 0 {
+		return field, errors.New("it has digests in place of some values")
+	}
+	return field, err
 }

@@ -42,7 +42,7 @@ func (m *Manager) WaitingPath(id string) string {
 // KeepCopy stores a copy of a request, unless there is one. A container stores none, because nobody approves there.
 func (m *Manager) KeepCopy(req *Request) error {
 	path := m.WaitingPath(req.ID)
-	if m.settings.IsAlone() || !homefile.Missing(path) {
+	if m.settings.IsAlone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
 		return nil
 	}
 
@@ -52,6 +52,17 @@ func (m *Manager) KeepCopy(req *Request) error {
 
 	req.OriginsSeal = m.sealOrigins(req)
 	return homefile.WriteJSON(path, req, false)
+}
+
+// hasStaleCopy reports whether the input is now sent in another form than the copy says, as after a change of settings.
+// An approval of that copy would not bind the call.
+func (m *Manager) hasStaleCopy(req *Request) bool {
+	if !req.Sent.Attached {
+		return false
+	}
+
+	kept, err := m.WaitingCall(req.Call)
+	return err == nil && kept.Sent != req.Sent
 }
 
 func (m *Manager) sealOrigins(req *Request) string {

@@ -3,7 +3,6 @@ package approval
 import (
 	"encoding/hex"
 	"encoding/json"
-	"slices"
 	"strings"
 	"time"
 
@@ -58,6 +57,8 @@ type Request struct {
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
+	Sent SentInput `json:"sent,omitzero"`
+
 	// Origins says where the call's targets come from, or is "". The id does not cover it, so a copy has a seal.
 	Origins     string `json:"origins,omitempty"`
 	OriginsSeal string `json:"origins_seal,omitempty"`
@@ -92,8 +93,7 @@ func (req *Request) signedArguments() json.RawMessage {
 	}
 
 	// For other tools, a description is an argument like any other.
-	shells := []string{"bash", "powershell", "shell", "run_shell_command"}
-	if slices.Contains(shells, strings.ToLower(req.Tool)) {
+	if wire.IsShell(req.Tool) {
 		delete(fields, "description")
 	}
 	return homefile.Marshal(fields)
@@ -147,6 +147,7 @@ func (m *Manager) Identify(req *Request) {
 
 // Step returns the step that puts an identified request into the region's inbox. data is that of the call's first step.
 func (req *Request) Step(data outbox.StepData) store.Step {
+	req.Bind(&data)
 	data.Request = req.digest.AppendCanonical(nil)
 	data.Meta.Awaits = req.Call
 

@@ -40,6 +40,10 @@ func (g *Governor) submitAhead(ctx context.Context, att *attempt, approvalID, ki
 
 	step := pending.Data
 	step.Approval = approvalID
+	if kind == outcome.ApprovalSigned {
+		att.request.Bind(&step)
+	}
+
 	proof, err := g.Outbox().SubmitStep(ctx, g.purposeOf(pending, att.request), pending.Agent, step.Step())
 	if err != nil {
 		att.silence = err

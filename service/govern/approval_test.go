@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -34,6 +35,9 @@ func approve(t *testing.T, n *nodetest.Node, h *Governor, w *approval.Request, o
 	}
 
 	granted := client.Grant{AgentID: w.AgentID, Call: w.Call, Effects: w.Effects, Until: until, Once: once}
+	if bound, _ := w.Bound(); w.Sent.Attached {
+		granted.Binding = sha256.Sum256([]byte(bound))
+	}
 	r, err := c.Approve(t.Context(), granted, client.Operator(n.Operator))
 	if err != nil {
 		t.Fatal(err)

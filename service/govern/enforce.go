@@ -21,6 +21,7 @@ func (g *Governor) enforce(ctx context.Context, att *attempt) (Decision, error) 
 	case ruled.ratingErr != nil:
 		return Decision{}, ruled.ratingErr
 	case g.Config.Mode == settings.Observe, ruled.Verdict == effect.Allow && len(ruled.limits()) == 0:
+		g.endBreakerWait(ctx, att)
 		return g.allow(), nil
 	case ruled.Verdict == effect.Deny:
 		return Decision{Verdict: effect.Deny, Reason: ruled.reason()}, nil

@@ -95,18 +95,37 @@ func (j *Judge) disclose(about *subject, signed []effect.Effect, needed bool) di
 		}
 	}
 
-	step := outbox.StepData{To: outbox.StateComputing, Tool: about.Tool, Effects: signed}
-	sent.attachTo(&step)
-	data, _ := ParseInput(step.Step().Data) // it was just encoded
-	sent.analysis = j.analyzer().Analyze(data, step.Texts)
-
+	sent.analysis = j.analyze(about, signed, &sent)
 	switch {
 	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
 		return disclosure{obstacle: "has the form of a digest"}
 	case sent.masked && masksAmount(about.Args, sent.analysis.Amounts):
 		return disclosure{obstacle: "has a secret"}
+	case sent.masked && j.masksCondition(about, signed, &sent):
+		return disclosure{obstacle: "has a secret in an argument that a rule reads"}
 	}
 	return sent
+}
+
+// analyze returns the leader's analysis of a disclosure.
+func (j *Judge) analyze(about *subject, signed []effect.Effect, sent *disclosure) *outcome.Analysis {
+	step := outbox.StepData{To: outbox.StateComputing, Tool: about.Tool, Effects: signed}
+	sent.attachTo(&step)
+	data, _ := ParseInput(step.Step().Data) // it was just encoded
+	return j.analyzer().Analyze(data, step.Texts)
+}
+
+// masksCondition reports whether the leader would clear a condition only because of the masks. The region would then
+// skip that rule, and not count the call toward its limit.
+func (j *Judge) masksCondition(about *subject, signed []effect.Effect, sent *disclosure) bool {
+	if len(sent.analysis.Cleared) == 0 {
+		return false
+	}
+
+	unmasked := j.analyze(about, signed, &disclosure{input: about.Args.Canonical(), folders: sent.folders})
+	return unmasked == nil || slices.ContainsFunc(sent.analysis.Cleared, func(id string) bool {
+		return slices.Contains(unmasked.Held, id)
+	})
 }
 
 // masksAmount reports whether the leader would miss an amount that the guard signs.
@@ -157,8 +176,8 @@ func (w *judgment) applyFate() {
 	}
 
 	facts := fate.Facts{
-		BreakerOpen: w.about.breakerOpen && !w.about.isMemory,
-		OnlyReads:   effect.OnlyReads(ruled.Effects),
+		BreakerOpen: w.about.breakerOpen,
+		OnlyReads:   w.about.passesBreaker && effect.OnlyReads(ruled.Effects),
 		ClaimedSNR:  1,
 		MeasuredSNR: fate.NotMeasured,
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -50,6 +51,9 @@ func (g *Governor) newRequest(att *attempt) *approval.Request {
 		Effects:      att.ruled.Effects,
 		Disclosed:    g.IsAlone() || att.ruled.approverTeam() != "",
 	}
+	if sent := &att.ruled.sent; sent.input != "" {
+		request.Sent = approval.SentInput{Attached: true, Masked: sent.masked, Folders: sent.folders}
+	}
 	if len(att.call.Context.Fields()) > 0 {
 		request.Context = att.call.Context.AppendCanonical(nil)
 	}
@@ -58,6 +62,7 @@ func (g *Governor) newRequest(att *attempt) *approval.Request {
 	if g.IsAlone() && att.call.ignoresFolder() {
 		request.Project = ""
 		request.Folder = ""
+		request.Sent.Folders = ""
 	}
 	return request
 }
@@ -224,6 +229,9 @@ func (att *attempt) requestItem(tx *store.Tx) *store.Item {
 
 	_, asker, _ := strings.Cut(att.request.AgentID, ".")
 	tx.PutAnswer(att.askerKey, store.Answer{Said: asker})
+	if att.ruled.Rule == fate.BreakerRule().Name {
+		tx.PutAnswer(breakerWaitKey, store.Answer{Said: att.line.At})
+	}
 
 	item := att.pending.item(store.ItemDenied, att.request.Step(att.denied()))
 	item.Request = call
@@ -288,4 +296,29 @@ func (g *Governor) endWait(ctx context.Context, att *attempt) {
 	if att.known.State == outcome.RequestWaiting {
 		_ = g.Approvals().EndRequest(ctx, att.request) // it expires in any case
 	}
+}
+
+// breakerWaitKey names the stored time at which a call last began to wait for the circuit breaker.
+const breakerWaitKey = "breaker wait"
+
+// endBreakerWait is [Governor.endWait] for a call that no rule holds. It may have waited while the breaker was open.
+func (g *Governor) endBreakerWait(ctx context.Context, att *attempt) {
+	// Identifying a request is too costly for every call.
+	var last string
+	_ = g.Store.View(func(tx *store.Tx) { last = tx.Answer(breakerWaitKey).Said }) // the attempt fails later
+	asked, err := time.Parse(store.TimeForm, last)
+	if err != nil || time.Since(asked) > att.ruled.longestWait() {
+		return
+	}
+
+	g.beginInquiry(att)
+	if att.note.Record == "" {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, approval.StandingTimeout)
+	defer cancel()
+
+	g.inquire(ctx, att)
+	g.endWait(ctx, att)
 }

@@ -1,6 +1,7 @@
 package localapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -144,6 +145,15 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) approv
 	}
 	call.Hidden = false
 	call.Tool = kept.Tool
+
+	// The person reads the copy, so the approval must bind that. An agent may have signed another input under its id.
+	call.Bound = ""
+	if call.Disclosed {
+		var dir string
+		call.Bound, dir = kept.Bound()
+		call.Folder = format.Tilde(cmp.Or(dir, kept.Folder))
+	}
+
 	if excerpt, err := m.home.Excerpts().Excerpt(kept.ID); err == nil {
 		call.Excerpt = excerpt.Text
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/service/homefile"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/service/outbox"
 	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -140,6 +141,36 @@ func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
 	d.move(d.file(seen), d.file(unseen))
 	if runs, _ := d.call("Bash", severe); runs {
 		t.Error("the person read `git reset --hard`, and the region accepted an approval of `npm publish`")
+	}
+}
+
+// The agent replaces its request by one with the same id and another input. The person reads the honest copy.
+func TestALocalApprovalBindsTheCopy(t *testing.T) {
+	check.E2E(t)
+
+	const tool, input = "mcp__stripe__create_refund", `{"amount":5}`
+	d := newApprovalDesk(t)
+	approve := func(id string) string { return d.submit(id, d.get("/approvals/"+id+"?step=once")) }
+
+	_, id := d.call(tool, input)
+	approve(id)
+	if runs, _ := d.call(tool, input); !runs {
+		t.Fatal("the approved payment does not run")
+	}
+
+	d.call(tool, input)
+	kept, err := d.home.Approvals().WaitingCall(id)
+	if err != nil || !kept.Sent.Attached {
+		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
+	}
+
+	kept.Input, _ = govern.ParseInput([]byte(`{"amount":90000}`))
+	forged := kept.Step(outbox.StepData{To: outbox.StateComputing, Tool: tool, Effects: kept.Effects})
+	if _, err := d.home.Outbox().SubmitStep(t.Context(), "forged", kept.AgentID, forged); err != nil {
+		t.Fatal(err)
+	}
+	if answer := approve(id); !strings.Contains(answer, "data.binding") {
+		t.Errorf("the region did not refuse the approval:\n%s", answer)
 	}
 }
 

@@ -1,6 +1,7 @@
 package mcp
 
 import (
+	"crypto/sha256"
 	"regexp"
 	"strings"
 	"testing"
@@ -51,6 +52,9 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 
 		until := time.Now().Add(time.Hour)
 		granted := client.Grant{AgentID: w.AgentID, Call: w.Call, Effects: w.Effects, Until: until, Once: true}
+		if bound, _ := w.Bound(); w.Sent.Attached {
+			granted.Binding = sha256.Sum256([]byte(bound))
+		}
 		r, err := c.Approve(t.Context(), granted, client.Operator(n.Operator))
 		noError(t, err)
 		noError(t, r.Err())

@@ -45,7 +45,11 @@ type StepData struct {
 func (data *StepData) Attach(text string) json.RawMessage {
 	attachment := detached.Text{Text: text}
 	_, _ = rand.Read(attachment.Salt[:]) // it never fails
+	return data.AttachSalted(attachment)
+}
 
+// AttachSalted is [StepData.Attach] for a text that has its salt.
+func (data *StepData) AttachSalted(attachment detached.Text) json.RawMessage {
 	digest, err := attachment.Digest()
 	if err != nil {
 		return nil

@@ -441,7 +441,7 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 		Host:     meta.Host,
 		Session:  receipt.Session,
 		Tool:     entry.at("tool").String(),
-		Command:  text(entry.at("input"), "command"),
+		Command:  wire.CommandOf(entry.at("tool").String(), entry.at("input")),
 		Effects:  entry.Effects(),
 		Result:   meta.Result,
 	}}

@@ -120,6 +120,7 @@ func (l *variedLedger) approval() {
 
 	l.region.Accept(l.approver.Sign(action.ApprovalGrant, object{
 		"region": "a", "agent_id": l.other.AgentID, "call": call, "effects": edits, "until": l.region.Now + 60_000, "once": true,
+		"binding": l.region.Binding("discard"),
 	}, ""))
 	l.region.Call(l.other, "discard", "effects", edits, "approval", call)
 }

@@ -1,7 +1,7 @@
 // Package approver is a person's side of approvals: it lists the calls that wait in a region, and signs decisions about
 // them. `bizra approve` and the page Approvals both use it.
 //
-// It approves only a call whose arguments it could show, and whose id is the digest of these arguments. It keeps
+// It approves only a call whose arguments it could show, and its signature covers their digest. It keeps
 // neither a passphrase nor an open key. It does not decide who may approve: the region does, also at each use.
 package approver
 
@@ -99,6 +99,9 @@ func (c *Call) readText() error {
 	c.Folder = details.Folder
 	c.Input = Arguments(input)
 	c.Context = Arguments(facts)
+	if details.Resource != "" {
+		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
+	}
 
 	words := []string{c.Tool}
 	for _, argument := range c.Input {
@@ -147,8 +150,8 @@ func (c *Call) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
 
 // Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
 func (c *Call) Digest() string {
-	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
-		c.Excerpt)
+	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
+		c.Excerpt, c.Bound)
 	return fmt.Sprintf("%x", sha256.Sum256(terms))
 }
 

@@ -61,6 +61,32 @@ func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
 	}
 }
 
+func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
+	input := detached.Text{Text: `{"amount":90000}`}
+	digest, _ := input.Digest()
+	signed := string(digest.AppendCanonical(nil))
+
+	for name, test := range map[string]struct{ bound, attached, shown string }{
+		"an attachment":      {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
+		"another attachment": {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
+		"an inner digest":    {`{"tool":"refund","input":{"to":` + signed + `}}`, input.Text, ""},
+		"private folders":    {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
+		"another tool":       {`{"tool":"transfer","input":{}}`, "", ""},
+	} {
+		request := requestWith(refund)
+		request.Bound = test.bound
+		request.Attachments = []wire.Attachment{{Salt: request.Salt, Text: test.attached}}
+
+		shown := ""
+		if call := approver.Read(request); call.Allows(approver.Once) {
+			shown = call.Summary
+		}
+		if shown != test.shown {
+			t.Errorf("%s: the call can be approved as %q, want %q", name, shown, test.shown)
+		}
+	}
+}
+
 func TestACopiedIDNamesNoCall(t *testing.T) {
 	calls := []approver.Call{approver.Read(requestWith(refund)), approver.Read(requestWith(refund))}
 	calls[1].Entry++

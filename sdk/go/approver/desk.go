@@ -214,6 +214,8 @@ func (d *Desk) restoreText(request *wire.Request) {
 			request.Salt = known.Salt
 			request.Text = known.Text
 			request.Memory = known.Memory
+			request.Bound = known.Bound
+			request.Attachments = known.Attachments
 		}
 	}
 }

@@ -34,6 +34,10 @@ type Action struct {
 	Units    int64  // of that resource
 	Approval string // [Grant.Call] of a person's approval, if a rule requires one; see [Client.WithApproval]
 
+	// Seed is a secret from which the salts of the attachments are derived; if it is zero, they are random. An approval
+	// binds the digests, so an approved call needs it. [Client.WithApproval] sets it.
+	Seed [32]byte
+
 	// The region derives these from Input. They matter for a private input, and for conditions that need more than it.
 	Amounts map[string]int64 // the arguments that limits add up, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of the conditions that the agent found false; all others apply
@@ -53,19 +57,18 @@ func (a Action) Transition(id string, to session.State) (*Payload, error) {
 	if a.Tier != "" {
 		data["tier"] = a.Tier
 	}
-	if a.request == nil {
-		return transition(id, to, data)
+	if a.request != nil {
+		digest, err := a.request.Digest()
+		if err != nil {
+			return nil, fmt.Errorf("write the call for its approvers: %w", err)
+		}
+		data["request"] = digest.Fields()
 	}
-
-	digest, err := a.request.Digest()
-	if err != nil {
-		return nil, fmt.Errorf("write the call for its approvers: %w", err)
-	}
-	data["request"] = digest.Fields()
 
 	payload, err := transition(id, to, data)
 	if err == nil {
 		payload.request = a.request
+		payload.seed = a.Seed
 	}
 	return payload, err
 }

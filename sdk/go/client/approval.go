@@ -23,6 +23,7 @@ type Grant struct {
 	AgentID string // agent that made the call
 	Request int64  // entry of the call's request, which rules with `by` need; see [GrantFor]
 	Effects []effect.Effect
+	Binding [32]byte  // [Proof.Binding] of the call if the region receives its input, and otherwise zero
 	Until   time.Time // at most 30 days from now
 	Once    bool      // it is valid for one transition only
 
@@ -45,6 +46,9 @@ func (g Grant) Payload() (*Payload, error) {
 		fields["effects"] = membersOf(effect.Normalize(g.Effects))
 		fields["until"] = g.Until.UnixMilli()
 		fields["once"] = g.Once
+		if g.Binding != [32]byte{} {
+			fields["binding"] = fmt.Sprintf("%x", g.Binding)
+		}
 		if g.Request != 0 {
 			fields["request"] = g.Request
 		}

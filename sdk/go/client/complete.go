@@ -82,6 +82,7 @@ type Payload struct {
 	StateHash  *string // nil: left out
 
 	request *detached.Text // the text of data.request, if an [Action] has made it
+	seed    [32]byte       // see [Action.Seed]
 }
 
 // ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.

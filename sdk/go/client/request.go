@@ -21,14 +21,15 @@ import (
 )
 
 const (
-	inboxPageSize = 10
-	inboxPagesMax = 1024 // ends the answers of a node that names further pages for ever
+	inboxPageSize = 5    // so many requests with their longest texts fit in one response
+	inboxPagesMax = 2048 // ends the answers of a node that names further pages for ever
 	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
 )
 
 // WithApproval prepares an action that a person must approve. It adds no entry: submit the result, as with
 // [Recorder.Do]. If the call is approved, the result uses that approval. Otherwise the region refuses it, and shows
-// its Input to the approvers, unmasked. Call WithApproval again, with the same action and key, to learn their answer.
+// its Input to the approvers, unmasked. Call WithApproval again, with the same action, key and folders, to learn
+// their answer.
 //
 // The request has only its Call if the region has none yet.
 func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, *wire.Request, error) {
@@ -42,6 +43,7 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 	}
 
 	a.request = text
+	a.Seed = text.Salt
 	call := fmt.Sprintf("%x", text.Sum())
 	request, err := c.Request(ctx, s.ID(), call, s.Key)
 	if errors.Is(err, ErrNotFound) {
@@ -64,7 +66,8 @@ func (a Action) requestText(s Sender) (*detached.Text, error) {
 		return nil, errors.New("approvers must read its input: send texts beside the ledger")
 	}
 
-	whole, wholeErr := json.Marshal(a.data())
+	// An approval binds the folders and the form of the input, so with others this is another call.
+	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Folders, WorkingFolders()), s.Texts == TextsPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
 		return nil, err
@@ -206,8 +209,13 @@ func getAs[T any](ctx context.Context, c *Client, what, path string, query url.V
 }
 
 // GrantFor returns the approval of a request, for one use before until. Pass it to [Client.Approve].
+// It approves what [wire.Request.Details] returns, so show that to the person.
 func GrantFor(r *wire.Request, until time.Time) Grant {
-	return Grant{Call: r.Call, AgentID: r.AgentID, Request: r.Entry, Effects: r.Effects, Until: until, Once: true}
+	grant := Grant{Call: r.Call, AgentID: r.AgentID, Request: r.Entry, Effects: r.Effects, Until: until, Once: true}
+	if r.Bound != "" {
+		grant.Binding = sha256.Sum256([]byte(r.Bound))
+	}
+	return grant
 }
 
 // Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.

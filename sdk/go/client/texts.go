@@ -2,7 +2,9 @@ package client
 
 import (
 	"context"
+	"crypto/hmac"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -36,6 +38,16 @@ type Proof struct {
 // Submission returns the envelope and its texts as one message for [Client.Submit].
 func (p *Proof) Submission() []byte { return detached.Join(p.Canonical(), p.Texts) }
 
+// Binding returns what an approval of the call must name, if the region receives its input.
+func (p *Proof) Binding() [32]byte { return detached.Binding(p.Payload.Data) }
+
+// DeriveSalt returns a text with a salt that is the same for the same secret seed. The salt does not reveal the seed.
+func DeriveSalt(seed [32]byte, text string) detached.Text {
+	mac := hmac.New(sha256.New, seed[:])
+	mac.Write([]byte(text))
+	return detached.Text{Salt: [32]byte(mac.Sum(nil)), Text: text}
+}
+
 // detach handles the payload's free text in a mode of [Sender.Texts]. It returns the texts to send.
 func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
 	switch mode {
@@ -66,7 +78,7 @@ func freeTexts(actionName string) []string {
 // or like "meta.notes" if it is inside another one. For data.input and every field that is not a string, the text is
 // its canonical JSON. Fields that are missing or empty, or have digests already, stay unchanged.
 func (p *Payload) Detach(fields ...string) (*Payload, []detached.Text, error) {
-	d := detacher{data: make([]byte, 0, dataUsualBytes)}
+	d := detacher{data: make([]byte, 0, dataUsualBytes), seed: p.seed}
 	err := d.object(p.Data, "", fields)
 	if err != nil {
 		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
@@ -89,6 +101,7 @@ const dataUsualBytes = 1536
 type detacher struct {
 	data  []byte // the copy so far, in canonical form
 	texts []detached.Text
+	seed  [32]byte // see [Action.Seed]
 }
 
 // object copies the object at a path. The names of the fields to detach are relative to it.
@@ -146,7 +159,12 @@ func (d *detacher) digest(name string, v pci.Value) error {
 		return nil
 	}
 
-	_, _ = rand.Read(t.Salt[:]) // it never fails
+	if d.seed == [32]byte{} {
+		_, _ = rand.Read(t.Salt[:]) // it never fails
+	} else {
+		t = DeriveSalt(d.seed, t.Text)
+	}
+
 	digest, err := t.Digest()
 	if err != nil {
 		return fmt.Errorf("data.%s: %w", name, err)
@@ -219,7 +237,7 @@ func addSent(call *Call, sent *wire.Sent) {
 	if err != nil {
 		return
 	}
-	call.Command = input.At("command").String()
+	call.Command = wire.CommandOf(call.Tool, input)
 	if call.Command == "" && !slices.Contains([]string{"null", "{}", `""`}, sent.Input) {
 		call.Arguments = format.Clip(sent.Input, addedTextMax)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -206,27 +207,31 @@ func ExampleClient_Approve() {
 	agent := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 	operator := client.Operator(node.Operator)
 
-	effects := []effect.Effect{{Does: "delete", What: "edits", Where: "project"}}
-	const call = "6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a" // made by the agent's hook
-	discard := `{"action": "session.transition", "data": {"session": "build-17", "tool": "tidy",
-		"input": "as agreed", "meta": {"description": "git checkout ."}, "effects": [{"does": "delete", "what": "edits", "where": "project"}], "approval": "` + call + `"}}`
+	discard := client.Action{
+		Tool:    "tidy",
+		Input:   "as agreed",
+		Effects: []effect.Effect{{Does: "delete", What: "edits", Where: "project"}},
+	}
+	attempt := func() *client.Receipt {
+		call, _, err := c.WithApproval(ctx, discard, agent)
+		payload := must(must(call, err).Transition("build-17", session.Computing))
+		return must(c.Submit(ctx, must(c.Complete(ctx, payload, agent)).Submission()))
+	}
 
 	must(c.Submit(ctx, sign(ctx, c, agent, `{"action": "session.open", "data": {"session": "build-17"}}`)))
-	fmt.Println(must(c.Submit(ctx, sign(ctx, c, agent, discard))).Reason)
-	grant := client.Grant{
-		Call:    call,
-		AgentID: "builder",
-		Effects: effects,
-		Until:   time.Now().Add(time.Hour),
-		Once:    true,
-	}
-	fmt.Println(must(c.Approve(ctx, grant, operator)).Name)
-	used := must(c.Submit(ctx, sign(ctx, c, agent, discard)))
+	fmt.Println(attempt().Reason)
+
+	request := &must(c.Inbox(ctx, client.Inbox{}))[0]
+	fmt.Printf("%s\n", must(request.Details()).Args)
+	fmt.Println(must(c.Approve(ctx, client.GrantFor(request, time.Now().Add(time.Hour)), operator)).Name)
+
+	used := attempt()
 	fmt.Println(used.Name, used.Ruling.Rule, used.Ruling.Approval, used.Ruling.Approver == operator.AgentID)
 	list := must(c.Approvals(ctx, "builder"))
 	fmt.Println(len(list.Approvals), *list.Approvals[0].Spent == *used.Index)
 	// Output:
-	// approval-unknown
+	// approval-needed
+	// "as agreed"
 	// SUCCESS
 	// SUCCESS edits signed true
 	// 1 true

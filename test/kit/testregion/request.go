@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 )
 
 // Enroll registers an agent of an owner. With teams, it is an approver in them.
@@ -35,4 +36,12 @@ func (r *Region) Ask(agent *fsmtest.Sender, tool, text string, more ...any) (cal
 	digest, err := (&detached.Text{Text: text}).Digest()
 	must(r.t, err)
 	return fmt.Sprintf("%x", digest.SHA256), r.Call(agent, tool, append(more, "request", digest.Fields())...)
+}
+
+// Binding returns data.binding for the approval of a [Region.Call] with the same arguments.
+func (r *Region) Binding(tool string, more ...any) string {
+	r.t.Helper()
+	data, err := pci.FromGo(fsmtest.Transition("", "computing", append(more, "tool", tool)...))
+	must(r.t, err)
+	return fmt.Sprintf("%x", detached.Binding(data))
 }

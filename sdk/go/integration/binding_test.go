@@ -1,0 +1,56 @@
+package integration_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// The text of the request says 5, but its signed input says 900. The sender then tries 90,000.
+func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
+	check.E2E(t)
+
+	ctx := t.Context()
+	node := must(nodetest.Start(ctx, fsmtest.Rules))
+	defer node.Stop()
+	region := must(client.New(client.Config{URLs: []string{node.URL}}))
+	defer region.Close()
+
+	for _, mode := range []string{client.TextsBeside, client.TextsPlain} {
+		sender := client.Sender{Key: must(pci.GenerateKey()), Texts: mode}
+		submit := func(payload *client.Payload) *client.Receipt {
+			return must(region.Submit(ctx, must(region.Complete(ctx, payload, sender)).Submission()))
+		}
+		submit(must(client.Opening(mode)))
+
+		refund := func(amount int) (*client.Receipt, string) {
+			claimed := client.Action{Tool: "refund", Input: map[string]any{"amount": 5}}
+			call, request, err := region.WithApproval(ctx, claimed, sender)
+			call.Input = map[string]any{"amount": amount}
+			return submit(must(must(call, err).Transition(mode, session.Computing))), request.Call
+		}
+
+		asked, id := refund(900)
+		request := must(region.Request(ctx, sender.ID(), id, nil))
+		inInbox := string(must(request.Details()).Args)
+		inEntry := must(region.Entry(ctx, asked.Digest, "")).Sent.Input
+		if want := `{"amount":900}`; inInbox != want || inEntry != want {
+			t.Errorf("%s: the inbox shows %s and the entry %s, want %s", mode, inInbox, inEntry, want)
+		}
+
+		must(region.Approve(ctx, client.GrantFor(request, time.Now().Add(time.Hour)), client.Operator(node.Operator)))
+		if receipt, _ := refund(90_000); receipt.Reason != outcome.ReasonApprovalDiffers {
+			t.Errorf("%s: another input got %s %q, want approval-differs", mode, receipt.Name, receipt.Reason)
+		}
+		if receipt, _ := refund(900); !receipt.Accepted() {
+			t.Errorf("%s: the approved input got %q", mode, receipt.Message)
+		}
+	}
+}
