@@ -47,6 +47,7 @@ type parsedAction struct {
 	work     work // of session.transition; memory.store has only effects and an approval
 	register Agent
 	tier     *budget.Tier // nil if the step names none
+	inRegion bool         // a transition has data.region
 	subject  string       // agent_id, of agent.revoke and agent.reset
 	teams    teamChange
 	rules    *RegionRules
@@ -215,9 +216,9 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 		return data.Done()
 	}
 
-	// A first transition names only the federation document. Without data.region, anybody could replay its session in
-	// another region that accepts the agent's key.
-	if a.name == action.SessionTransition && data.Has("region") {
+	// Only a first transition needs the region: see [Machine.checkTip].
+	a.inRegion = a.name == action.SessionTransition && data.Has("region")
+	if a.inRegion {
 		checkRegion(data, region)
 	}
 	if err := data.Done(); err != nil {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
@@ -164,6 +165,12 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 	limits := limitCounter{machine: m, eval: eval}
 	verdict := w.applyRules(m.policy.applied.Rules, new(eval.sender.agent.Who()), &eval.out.Details, limits.count)
 	eval.violation = w.forbidden
+
+	// A memory could carry what misled the agent into later sessions.
+	if eval.standing.Open && verdict != effect.Deny {
+		w.hold(fate.BreakerRule(), &eval.out.Details)
+		verdict = effect.Ask
+	}
 
 	switch {
 	case limits.err != nil:

@@ -30,10 +30,16 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	}
 	if eval.session == nil {
 		// A first transition opens its session by naming the federation document, as session.open does.
-		if eval.act.name == action.SessionTransition && st.StateHash == m.head.DocumentDigest {
-			return nil
+		if eval.act.name != action.SessionTransition || st.StateHash != m.head.DocumentDigest {
+			return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 		}
-		return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
+
+		// Otherwise anybody could replay the session in another region that accepts the agent's key.
+		if !eval.act.inRegion {
+			return pci.Rejectf(pci.RejectSchema,
+				`data.region is missing: this proof opens its session, so add "region": %q`, m.cfg.Region)
+		}
+		return nil
 	}
 
 	tip, ok := eval.session.Session.Tip(st.StateHash)

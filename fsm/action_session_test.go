@@ -62,8 +62,12 @@ func TestAPathNeverPassesThroughComputing(t *testing.T) {
 func TestAFirstCallCannotBeReplayedElsewhere(t *testing.T) {
 	c := newCaller(t)
 	c.want(pci.RejectSchema, c.sign("region", "b"))
+	if got := c.want(pci.RejectSchema, c.sign("region", nil)); !strings.Contains(got.Message(), `add "region": "a"`) {
+		t.Errorf("a first call without a region got %q, want advice", got.Message())
+	}
 
 	proof := c.sign("region", "a")
 	newRig(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).refuses(proof, session.ReasonSessionUnknown)
-	c.want(pci.Success, proof)
+	c.head = c.want(pci.Success, proof).Head
+	c.passes(nil, "region", nil)
 }

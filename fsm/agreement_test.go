@@ -53,7 +53,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 }
 
 func randomCall(r *rand.Rand, session string) map[string]any {
-	data := computing(session, randomEffects(r), "tool", []string{"Bash", "Bash", "refund"}[r.IntN(3)])
+	data := computing(session, randomEffects(r), "region", "a", "tool", []string{"Bash", "Bash", "refund"}[r.IntN(3)])
 	if r.IntN(3) == 0 {
 		delete(data, "effects")
 	}

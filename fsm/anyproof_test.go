@@ -139,6 +139,10 @@ func (c *chooser) proof(action string) *pci.Envelope {
 		}
 	}
 
+	if action == "session.transition" && data["session"] != c.at.Session {
+		data["region"] = "a"
+	}
+
 	v, err := pci.FromGo(data)
 	if err != nil || len(v.AppendCanonical(nil)) > pci.EnvelopeBytesMax-2<<10 {
 		return nil

@@ -273,7 +273,7 @@ func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
 
 // loop signs one call more than a new session of the tier nano allows.
 func loop(agent *fsmtest.Sender, id string) []*pci.Envelope {
-	calls := []*pci.Envelope{agent.Sign("session.transition", to(id, "computing", "tier", "nano"), agent.Document)}
+	calls := []*pci.Envelope{agent.Sign("session.transition", to(id, "computing", "tier", "nano", "region", "a"), agent.Document)}
 	for i := range budget.Nano.Calls() {
 		calls = append(calls, agent.Sign("session.transition", to(id, "computing", "previous", "done"), headOf(calls[i])))
 	}

@@ -42,34 +42,55 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 		return pci.Rejectf(pci.RejectSchema, "the call and its analysis do not fit in one ledger entry: "+
 			"send the input as an attachment, or split the call")
 	}
+
+	labelBytes := 0
+	for _, found := range analysis.Effects {
+		labelBytes += len(found.Labels)
+	}
+	if labelBytes > outcome.AddedLabelBytesMax {
+		return pci.Rejectf(pci.RejectSchema, "the call's effects have too many labels for one receipt: split the call")
+	}
 	return nil
 }
 
 // combine completes the work with the constitution's declaration of its tool, and with the leader's analysis, which may
-// be nil. It returns the added effects, and sets the facts for the fidelity score.
+// be nil. It returns the added effects, and sets the facts that depend on them.
 func (w *work) combine(policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts) []effect.Effect {
 	evidence := effect.Evidence{Signed: w.effects, Declared: policy.Tools.Find(w.tool)}
 	if analysis != nil {
 		evidence.Found = analysis.Effects
 		evidence.DryRun = analysis.DryRun
-		evidence.Complete = analysis.Gap == ""
+		evidence.Complete = analysis.Complete()
 
 		facts.AmountDiffers = w.addAmounts(analysis.Amounts)
 		w.replaceConditions(analysis)
 	}
 	facts.Input = w.inputState(analysis)
+	declared, isDeclared := evidence.Declared.Effect(evidence.DryRun)
 
 	// A sender that omits its effects claims nothing, so it cannot contradict itself.
 	claimsNoChange := w.effects != nil && (len(w.effects) == 0 || effect.OnlyReads(w.effects))
 	if claimsNoChange {
-		declared, _ := evidence.Declared.Effect(evidence.DryRun)
 		facts.HidesDeclaredTool = declared.Changes()
-		facts.HidesEffect = slices.ContainsFunc(evidence.Found, effect.Effect.Changes)
+		facts.HidesEffect = analysis != nil && analysis.ProvesChange()
 	}
 
 	added := evidence.Added()
 	w.effects = effect.Union(w.effects, added)
+	facts.OnlyReads = w.onlyReads(analysis, facts.Input)
+
+	unseen := facts.Input == fate.InputPrivate || facts.Input == fate.InputMissing || facts.Input == fate.InputOpaque
+	facts.EffectsClaimed = unseen && !isDeclared
 	return added
+}
+
+// onlyReads reports whether an open breaker lets the call pass. Effects leave out changes that usually do no harm, such
+// as a POST request, so they decide alone only if the leader could not analyze the input.
+func (w *work) onlyReads(analysis *outcome.Analysis, input fate.Input) bool {
+	if analysis != nil && analysis.ReadOnly {
+		return len(w.effects) == 0 || effect.OnlyReads(w.effects)
+	}
+	return input != fate.InputAnalyzed && effect.OnlyReads(w.effects)
 }
 
 func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
@@ -80,6 +101,8 @@ func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
 		return fate.InputPrivate
 	case analysis.Gap == outcome.GapFolders:
 		return fate.InputNeedsFolders
+	case analysis.Gap == outcome.GapDisk:
+		return fate.InputNeedsDisk
 	case onlyUnknown(analysis.Effects):
 		return fate.InputOpaque
 	default:

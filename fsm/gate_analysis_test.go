@@ -169,3 +169,48 @@ func TestAMirrorRefusesAForgedEvaluation(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAnalysisMustBeUTF8(t *testing.T) {
+	const invalid = "\xff"
+	for _, analysis := range []outcome.Analysis{
+		{Guard: invalid},
+		{Policy: invalid},
+		{Held: []string{invalid}},
+		{Cleared: []string{invalid}},
+		{Amounts: []outcome.Amount{{Argument: invalid}}},
+	} {
+		if _, err := analysis.Check(); err == nil {
+			t.Errorf("%#v passes the check, want an error", analysis)
+		}
+	}
+}
+
+func TestTheLabelsInAReceiptAreBounded(t *testing.T) {
+	labeled := writesFiles
+	for i := range effect.LabelsMax {
+		labeled.Labels = labeled.Labels.Union(effect.Labels(fmt.Sprintf("%032d", i)))
+	}
+
+	c := newCaller(t)
+	fitting := outcome.AddedLabelBytesMax / len(labeled.Labels)
+	c.passes(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting)})
+	got := c.call(&outcome.Analysis{Effects: slices.Repeat([]effect.Effect{labeled}, fitting+1)})
+	if got.Code != pci.RejectSchema {
+		t.Errorf("too many labels got %v, want %v", got.Code, pci.RejectSchema)
+	}
+}
+
+// The sender of `psql -f orders.sql` may know that the file has only a query.
+func TestAnAssumedEffectIsNotHidden(t *testing.T) {
+	analysis := finds(effect.Effect{Does: effect.Write, What: effect.Data, Where: effect.Local})
+	analysis.Gap = outcome.GapDisk
+
+	c := newCaller(t)
+	got := c.passes(analysis, "effects", readsFiles)
+	if got.Fate.Scores.Fidelity.Measured() || got.Agent.Reputation != cleanReputation || len(got.Added) != 1 {
+		t.Errorf("got %+v, want the added effect, no fidelity and no penalty", got)
+	}
+
+	analysis.Effects = append(analysis.Effects, writesFiles)
+	c.gets(fateDenies, analysis, "effects", readsFiles)
+}

@@ -108,7 +108,6 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 	}
 
 	out.Added = w.combine(policy, call.Analysis, &facts)
-	facts.OnlyReads = effect.OnlyReads(w.effects)
 	facts.EffectsUnknown = onlyUnknown(w.effects)
 	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, w.asCall(call.Who))
 
@@ -116,12 +115,8 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 	facts.RuleDenies = verdict == effect.Deny
 	facts.RuleAsks = verdict == effect.Ask
 
-	holds := facts.Holds(policy.FateMin)
-	for i := range holds {
-		w.asking = append(w.asking, &holds[i])
-	}
-	if out.Ruling == nil && len(holds) > 0 {
-		out.Ruling = &outcome.RuleDecision{Rule: holds[0].Name, Verdict: effect.Ask}
+	for _, rule := range facts.Holds(policy.FateMin) {
+		w.hold(rule, out)
 	}
 
 	// Only the agent's own key says that there was a click, so a rule can demand a signature instead.
@@ -133,6 +128,14 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 		out.Ruling.Approval = outcome.ApprovalClick
 	}
 	return facts
+}
+
+// hold adds a built-in rule to those that require approval.
+func (w *work) hold(rule effect.Rule, out *outcome.Details) {
+	w.asking = append(w.asking, &rule)
+	if out.Ruling == nil {
+		out.Ruling = &outcome.RuleDecision{Rule: rule.Name, Verdict: effect.Ask}
+	}
 }
 
 // finalDenial returns the reason of a denial that no approval can lift, or "".

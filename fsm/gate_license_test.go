@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -200,4 +201,35 @@ func TestReservationsMax(t *testing.T) {
 	if got.Reason != string(market.ReasonReservationsMax) {
 		t.Errorf("one call too many got %q, want %q", got.Reason, market.ReasonReservationsMax)
 	}
+}
+
+func TestReservationsWithOneProofPerCall(t *testing.T) {
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
+	alice := r.gpuHolder("alice", 4)
+	call := func(session string, units int64, name, value string) map[string]any {
+		data := withGPUs(session, "computing", units)
+		data[name] = value
+		return data
+	}
+
+	// All first calls name the same state_hash, but one must not end the reservation of another.
+	start := alice.agent.Document
+	tip := alice.does("session.transition", call("s", 3, "region", "a"), start)
+	r.refuses(alice.agent.Sign("session.transition", call("other", 2, "region", "a"), start), "unlicensed")
+	alice.does("session.transition", call("other", 1, "region", "a"), start)
+	alice.wantReserved(4)
+
+	tip = alice.does("session.transition", call("s", 3, "previous", "done"), tip)
+	r.refuses(alice.agent.Sign("session.transition", call("s", 4, "previous", "done"), tip), "unlicensed")
+	alice.wantReserved(4)
+	tip = alice.does("session.transition", fsmtest.Transition("s", "computing", "previous", "failed"), tip)
+	alice.wantReserved(1)
+
+	// A step that is not a call has no FATE scores, but needs a license too.
+	denied := r.refuses(alice.agent.Sign("session.transition", withGPUs("s", "suspended", 4), tip), "unlicensed")
+	if got := wire.GateOf(denied.Public(0)); got != wire.GateLicense {
+		t.Errorf("the denial names the gate %q, want %q", got, wire.GateLicense)
+	}
+	r.sealed()
+	r.checked()
 }

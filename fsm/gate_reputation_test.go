@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/pci"
@@ -84,7 +86,10 @@ func TestAnOpenBreakerAllowsReadsRecordsAndApprovedCalls(t *testing.T) {
 	c := newCaller(t)
 	c.reportDenials(violationsToOpen)
 
-	c.passes(finds(readsFiles))
+	c.passes(findsRead(readsFiles))
+	c.passes(findsRead())
+	c.gets(approvalNeeded, finds(), "effects", readsFiles) // such as a POST request
+	c.gets(approvalNeeded, findsRead(), "effects", writesFiles)
 	c.passes(nil, "to", "suspended", "effects", writesFiles)
 	c.gets(approvalNeeded, nil, "effects", []any{})
 	c.gets(approvalNeeded, finds(runsCode), "effects", readsFiles)
@@ -198,4 +203,44 @@ func TestARestoredReputationLeavesTheState(t *testing.T) {
 	if after := len(c.records("Sreputation/")); before != 1 || after != 0 {
 		t.Errorf("the state had %d reputations and has %d after five days, want 1 and 0", before, after)
 	}
+}
+
+func TestScoresFromClaimedEffectsNameTheSender(t *testing.T) {
+	c := newCaller(t)
+	c.reportDenials(violationsToOpen)
+
+	for analysis, want := range map[*outcome.Analysis]fate.Source{nil: fate.BySender, findsRead(): fate.ByRegion} {
+		got := c.passes(analysis, "effects", readsFiles).Fate.Scores
+		if got.Accountability.By != want || got.Ethics.By != want {
+			t.Errorf("with the analysis %v, the scores are %+v, want them by the %v", analysis, got, want)
+		}
+	}
+}
+
+func TestAnOpenBreakerHoldsMemories(t *testing.T) {
+	c := newCaller(t)
+	c.reportDenials(violationsToOpen)
+	held := c.refuses(c.agent.Sign(action.MemoryStore, note("person", "x"), ""), approvalNeeded)
+
+	stored := memory.Store{Scope: "person", Text: textSum("x")}
+	approval := memoryGrant("alice", stored, c.now+minute)
+	approval["request"] = held.Index
+	c.want(pci.Success, c.byOperator(action.ApprovalGrant, approval))
+	c.remember(c.agent, "person", "x", "approval", stored.Call())
+}
+
+func TestTheBudgetNeitherCostsNorProtectsReputation(t *testing.T) {
+	c := newCaller(t, func(d *federation.Document) { d.Constitution.Budget.TierMax = budget.Nano })
+	for range budget.Nano.Calls() {
+		c.passes(nil)
+	}
+	for range violationsToOpen {
+		c.gets(outcome.ReasonBudgetExceeded, nil)
+	}
+	c.wantOpenBreakers(0)
+
+	for range violationsToOpen {
+		c.gets(ruleDenies, finds(deletesHome))
+	}
+	c.wantOpenBreakers(1)
 }

@@ -386,7 +386,7 @@ func (g *golden) flood() {
 		batch = append(batch, a.Sign("session.open", open("s-flood"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	}
 
-	clicks := to(fmt.Sprint("clicks", g.commands), "computing", "approval", "click")
+	clicks := to(fmt.Sprint("clicks", g.commands), "computing", "approval", "click", "region", "a")
 	for range 40 {
 		batch = append(batch, a.Sign("session.transition", clicks, a.Document))
 	}
@@ -480,7 +480,7 @@ func (g *golden) open(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope 
 
 	tier := pick(g, []string{"nano", "nano", "macro"})
 	if g.dice(8) == 0 {
-		return a.Sign("session.transition", to(id, "computing", "tier", tier), a.Document, change)
+		return a.Sign("session.transition", to(id, "computing", "tier", tier, "region", "a"), a.Document, change)
 	}
 
 	data := open(id, others...)

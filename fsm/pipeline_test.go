@@ -44,7 +44,7 @@ func TestTheConstitutionSetsTheFateThreshold(t *testing.T) {
 	for threshold, want := range map[string]pci.Code{"0.91": pci.RejectFateViolation, "0.9": pci.Success} {
 		r := newRig(t, withConstitution("version: 4\nthresholds: {fate_min: "+threshold+"}"))
 		a := r.registered("alice")
-		r.want(want, a.Sign("session.transition", to("s", "computing"), a.Document, snr(0.9)))
+		r.want(want, a.Sign("session.transition", to("s", "computing", "region", "a"), a.Document, snr(0.9)))
 	}
 }
 

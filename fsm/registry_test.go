@@ -208,7 +208,7 @@ func FuzzParseEntry(f *testing.F) {
 	}}
 	f.Add(e.AppendCanonical(nil))
 	e.Analysis = &outcome.Analysis{
-		Guard: "1", Effects: []effect.Effect{deletesHome}, DryRun: true, Gap: outcome.GapFolders,
+		Guard: "1", Effects: []effect.Effect{deletesHome}, DryRun: true, ReadOnly: true, Gap: outcome.GapFolders,
 		Amounts: []outcome.Amount{{Argument: "😀", Millionths: -1}}, Cleared: []string{"a"}, Held: []string{"b"},
 	}
 	f.Add(e.AppendCanonical(nil))

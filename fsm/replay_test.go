@@ -103,7 +103,9 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	case 5:
 		return w.r.byOperator("agent.reset", inMarket("agent_id", a.AgentID))
 	default:
-		return a.Sign("session.transition", w.transition(t, id, head), cmp.Or(head, a.Document), change)
+		data := w.transition(t, id, head)
+		data["region"] = "a"
+		return a.Sign("session.transition", data, cmp.Or(head, a.Document), change)
 	}
 }
 
@@ -137,7 +139,7 @@ func (w *workload) runAway(t *rapid.T) {
 	id := fmt.Sprint("loop", w.r.index)
 
 	for range rapid.IntRange(0, 4).Draw(t, "violations") {
-		w.r.analyzed(a.Sign("session.transition", to(id, "computing"), a.Document), finds(deletesHome))
+		w.r.analyzed(a.Sign("session.transition", to(id, "computing", "region", "a"), a.Document), finds(deletesHome))
 	}
 	w.r.submit(loop(a, id)...)
 }

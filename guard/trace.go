@@ -17,6 +17,10 @@ type Trace struct {
 	Programs []string
 	Complete bool // false if the call runs a command whose name the guard cannot find out
 
+	// UnseenStatements says that a database client runs statements from a file or a pipe. The findings assume that they
+	// change data.
+	UnseenStatements bool
+
 	// These addresses may have secrets, and the marks of package mark. The remotes in git's settings are left out.
 	Destinations []string // that the call changes, or sends something to
 	Links        []string // that it only connects to
@@ -47,6 +51,8 @@ func (g *Guard) Trace(call Call) Trace {
 		Complete:     !unfollowed && !started.Incomplete,
 		Destinations: sortedWithout(started.Destinations, remotes),
 		Links:        sortedWithout(started.Links, slices.Concat(remotes, started.Destinations)),
+
+		UnseenStatements: started.UnseenStatements,
 	}
 }
 

@@ -258,7 +258,7 @@ func (f *forger) outcomes() {
 			`"fidelity":{"by":"leader","reason":"c","score":1.0},"transparency":{"by":"region","reason":"d","score":null}},"threshold":0.95},"from":"computing"`,
 		`"kind":"proof"`,
 		`"input_analysis":{"amounts":[{"argument":"amount","millionths":-1}],"cleared":["a#1","b#1"],"dry_run":true,"effects":[` + added + `],` +
-			`"gap":"folders","guard":"1","held":["c#1"],"policy":"0123456789abcdef"},"kind":"proof"`,
+			`"gap":"folders","guard":"1","held":["c#1"],"policy":"0123456789abcdef","read_only":true},"kind":"proof"`,
 		`"ntu":null`,
 		`"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`,

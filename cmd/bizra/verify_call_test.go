@@ -23,7 +23,7 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 	}
 
 	policy := fed.Document.Constitution.Policy(nil)
-	data := map[string]any{"session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
+	data := map[string]any{"region": "a", "session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
 	call := fed.Agent("eve", testregion.Start).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
 
 	for name, c := range map[string]struct {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-	"unicode/utf8"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -191,19 +190,10 @@ func (t *task) accept(result *outcome.Analysis) {
 	}
 
 	size, err := result.Check()
-	if err == nil && isUTF8(result) {
+	if err == nil {
 		t.result = result
 		t.bytes = size
 	}
-}
-
-// isUTF8 checks the texts that [outcome.Analysis.Check] leaves free.
-func isUTF8(result *outcome.Analysis) bool {
-	texts := slices.Concat(result.Cleared, result.Held, []string{result.Guard, result.Policy})
-	for _, amount := range result.Amounts {
-		texts = append(texts, amount.Argument)
-	}
-	return !slices.ContainsFunc(texts, func(text string) bool { return !utf8.ValidString(text) })
 }
 
 func isStale(decided *Decided) bool { return decided.Receipt.Reason == fsm.ReasonAnalysisStale }

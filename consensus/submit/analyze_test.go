@@ -72,7 +72,7 @@ func screenByName(calls []*pci.Envelope) (Screening, error) {
 func callsBy(fed *fsmtest.Federation, agent *fsmtest.Sender, calls, steps int) (raw [][]byte) {
 	tip := fed.Document.Digest()
 	for range calls {
-		data := map[string]any{"session": agent.AgentID, "tool": "work", "input": map[string]any{"steps": steps}}
+		data := map[string]any{"region": "a", "session": agent.AgentID, "tool": "work", "input": map[string]any{"steps": steps}}
 		call := agent.Sign(action.SessionTransition, data, fmt.Sprintf("%x", tip))
 		raw = append(raw, call.Canonical())
 		tip = call.Digest()

@@ -116,9 +116,9 @@ func TestLargestResponseFits(t *testing.T) {
 	scores := fate.Scores{Fidelity: score, Accountability: score, Transparency: score, Ethics: score}
 	receipt.Fate = &fate.Decision{Scores: scores, Composite: 0.1, Threshold: 0.1}
 
-	// With even more labels on every added effect, the sender would have to repeat the proofs in smaller requests.
+	receipt.Trials = slices.Repeat([]string{"region/" + long(constitution.NameBytesMax)}, 2*constitution.TrialsMax)
 	added := receipt.Ruling.Effect
-	added.Labels = effect.Labels(long(16 * (effect.LabelBytesMax + 1)))
+	added.Labels = effect.Labels(long(outcome.AddedLabelBytesMax / effect.Max))
 	receipt.Added = slices.Repeat([]effect.Effect{added}, effect.Max+1)
 	for name, o := range map[string]Decided{
 		"receipt": {Receipt: receipt},

@@ -14,6 +14,7 @@ const (
 	InputPrivate      Input = iota // the leader did not receive all of it
 	InputMissing                   // the call has none
 	InputNeedsFolders              // it names files, but the call does not say where its project is
+	InputNeedsDisk                 // it runs statements that are not in the input
 	InputOpaque                    // the leader received it, but nothing says what the tool does
 	InputAnalyzed
 )
@@ -33,6 +34,7 @@ type Facts struct {
 	RuleDenies     bool
 	RuleAsks       bool
 	EffectsUnknown bool // the rules had no effect to evaluate
+	EffectsClaimed bool // neither the input nor the constitution confirms the signed effects
 	Approved       bool // by a valid signature, or by a click on an attended machine
 	Clicked        bool // the approval is a click
 
@@ -82,6 +84,8 @@ func (f *Facts) fidelity() Score {
 		return Score{NotMeasured, BySender, ReasonUnknownTool}
 	case InputNeedsFolders:
 		return Score{NotMeasured, BySender, ReasonNoFolders}
+	case InputNeedsDisk:
+		return Score{NotMeasured, BySender, ReasonNoDisk}
 	case InputMissing:
 		return Score{NotMeasured, BySender, ReasonNoInput}
 	default:
@@ -97,12 +101,20 @@ func (f *Facts) accountability() Score {
 	case !f.BreakerOpen:
 		return Score{1, ByRegion, ReasonBreakerClosed}
 	case f.OnlyReads:
-		return Score{1, ByRegion, ReasonReadOnly}
+		return Score{1, f.allowedBy(), ReasonReadOnly}
 	case f.Approved:
 		return f.approval()
 	default:
 		return Score{0, ByRegion, ReasonBreakerOpen}
 	}
+}
+
+// allowedBy returns the source of a score that is 1 because of the call's effects.
+func (f *Facts) allowedBy() Source {
+	if f.EffectsClaimed {
+		return BySender
+	}
+	return ByRegion
 }
 
 // approval is the score of an approved call. The region verifies a signature, but a click is the sender's word.
@@ -143,10 +155,10 @@ func (f *Facts) ethics() Score {
 	case f.ClaimedSNR < 1:
 		return Score{Value(f.ClaimedSNR), BySender, ReasonClaimedSNR}
 	case noisy:
-		return Score{1, ByRegion, ReasonSNRExempt}
+		return Score{1, f.allowedBy(), ReasonSNRExempt}
 	case f.EffectsUnknown:
 		return Score{NotMeasured, ByRegion, ReasonUnknownTool}
 	default:
-		return Score{1, ByRegion, ReasonNoObjection}
+		return Score{1, f.allowedBy(), ReasonNoObjection}
 	}
 }

@@ -21,6 +21,7 @@ func scoreCases() map[string][]scoreCase {
 			{Facts{Input: InputPrivate}, Score{NotMeasured, BySender, ReasonPrivateInput}},
 			{Facts{Input: InputMissing}, Score{NotMeasured, BySender, ReasonNoInput}},
 			{Facts{Input: InputNeedsFolders}, Score{NotMeasured, BySender, ReasonNoFolders}},
+			{Facts{Input: InputNeedsDisk}, Score{NotMeasured, BySender, ReasonNoDisk}},
 			{Facts{Input: InputOpaque}, Score{NotMeasured, BySender, ReasonUnknownTool}},
 			{Facts{HidesDeclaredTool: true}, Score{0, ByRegion, ReasonHiddenEffect}},
 			{Facts{HidesEffect: true, Approved: true}, Score{0, ByLeader, ReasonHiddenEffect}},

@@ -104,6 +104,7 @@ const (
 	ReasonPrivateInput  Reason = "input-private"
 	ReasonNoInput       Reason = "no-input"
 	ReasonNoFolders     Reason = "no-folders"
+	ReasonNoDisk        Reason = "no-disk"
 	ReasonUnknownTool   Reason = "unknown-tool"
 
 	ReasonBreakerClosed Reason = "breaker-closed"
@@ -132,6 +133,7 @@ var phrases = map[Reason]string{
 	ReasonPrivateInput:  "input is private, so the effects are the sender's word",
 	ReasonNoInput:       "the call has no input to analyze",
 	ReasonNoFolders:     "paths cannot be analyzed without data.folders",
+	ReasonNoDisk:        "the call runs statements that the region cannot see",
 	ReasonUnknownTool:   "the region does not know what this tool does",
 	ReasonBreakerClosed: "the circuit breaker is closed",
 	ReasonBreakerOpen:   "the circuit breaker is open",

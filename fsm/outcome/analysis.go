@@ -1,8 +1,10 @@
 package outcome
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
@@ -16,6 +18,10 @@ const (
 	versionBytesMax   = 32
 )
 
+// AddedLabelBytesMax limits the labels of all effects of an analysis together. A receipt repeats them, and the receipts
+// of a whole request must fit in one message between nodes.
+const AddedLabelBytesMax = 16 << 10
+
 // Analysis is what the leader derived from a call's input, without the sender's disk. Like the time, it is an input of
 // the state machine: replicas and other regions take it as given. Whoever has the call's input can repeat it.
 type Analysis struct {
@@ -25,6 +31,9 @@ type Analysis struct {
 	Effects []effect.Effect `json:"effects,omitempty"` // sorted and distinct
 	DryRun  bool            `json:"dry_run,omitempty"` // the tool's declared dry_run argument is true
 	Gap     Gap             `json:"gap,omitempty"`     // why a part of the input was not analyzed
+
+	// ReadOnly says that the call is known to change nothing. Its effects leave out harmless changes.
+	ReadOnly bool `json:"read_only,omitempty"`
 
 	// Amounts has the arguments that the sender signed or that a selecting rule adds up, sorted by name.
 	Amounts []Amount `json:"amounts,omitempty"`
@@ -40,7 +49,19 @@ type Gap string
 const (
 	GapPrivate Gap = "private" // the input contains a digest whose attachment was not sent
 	GapFolders Gap = "folders" // a file tool was called without data.folders
+	GapDisk    Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
 )
+
+// Complete reports whether the effects cover the whole input.
+func (a *Analysis) Complete() bool { return a.Gap == "" || a.Gap == GapDisk }
+
+// ProvesChange reports whether the input shows that the call writes, deletes or sends. An assumed effect is no proof.
+func (a *Analysis) ProvesChange() bool {
+	return slices.ContainsFunc(a.Effects, func(found effect.Effect) bool {
+		assumed := a.Gap == GapDisk && (found.What == effect.Data || found.What == effect.Service)
+		return found.Changes() && !assumed
+	})
+}
 
 // Amount is an argument of a call that a limit adds up.
 type Amount struct {
@@ -75,12 +96,20 @@ func (a *Analysis) Fields(m *pci.Fields) {
 	m.Text("guard", &a.Guard, versionBytesMax)
 	conditionsField(m, "held", &a.Held)
 	m.Text("policy", &a.Policy, versionBytesMax)
+	if a.ReadOnly || m.Has("read_only") {
+		m.Bool("read_only", &a.ReadOnly)
+	}
 }
 
 // Check returns the size of the analysis in an entry, in bytes. It fails if the analysis is malformed.
 func (a *Analysis) Check() (size int, err error) {
-	if a.Gap != "" && a.Gap != GapPrivate && a.Gap != GapFolders {
+	if a.Gap != "" && a.Gap != GapPrivate && a.Gap != GapFolders && a.Gap != GapDisk {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
+	}
+
+	// Replicas could not decode a command with such a text.
+	if !a.isUTF8() {
+		return 0, errors.New("a text is not valid UTF-8")
 	}
 
 	for i, amount := range a.Amounts {
@@ -94,6 +123,17 @@ func (a *Analysis) Check() (size int, err error) {
 	const usualBytes = 512
 	text, err := pci.AppendCheckedObject(make([]byte, 0, usualBytes), a.Fields)
 	return len(text), err
+}
+
+func (a *Analysis) isUTF8() bool {
+	invalid := func(text string) bool { return !utf8.ValidString(text) }
+	if invalid(a.Guard) || invalid(a.Policy) {
+		return false
+	}
+	if slices.ContainsFunc(a.Cleared, invalid) || slices.ContainsFunc(a.Held, invalid) {
+		return false
+	}
+	return !slices.ContainsFunc(a.Amounts, func(amount Amount) bool { return invalid(amount.Argument) })
 }
 
 func conditionsField(m *pci.Fields, name string, ids *[]string) {

@@ -144,6 +144,7 @@ func (o *origin) walk(id string, steps int) {
 func (o *origin) call(id string, more ...any) {
 	o.t.Helper()
 	data := fsmtest.Transition(id, "computing", more...)
+	data["region"] = "a"
 	data["meta"] = map[string]any{"verdict": outcome.VerdictDenied}
 	head := cmp.Or(o.heads[id], fmt.Sprintf("%x", o.fed.Document.Digest()))
 	proof := o.sign(o.agent, action.SessionTransition, data, head)

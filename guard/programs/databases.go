@@ -180,6 +180,11 @@ func client(sh *shell.Shell, args []string, in string) string {
 		args = append(slices.Clip(args), "--test")
 	}
 
+	runsFile := option(args, "-f", "--file", "-i") != "" || strings.HasSuffix(last(args), ".js")
+	if sh.Started != nil && (runsFile || mark.Has(in)) {
+		sh.Started.UnseenStatements = true
+	}
+
 	text := statementsOf(sh, args, in)
 	examineSQL(sh, text, where)
 	reportRestore(sh, args, in, where)

@@ -23,6 +23,7 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 
 	judged := false
 	for _, line := range lines {
+		sh.Yield()
 		r := line()
 		if !r.matches(args, ops) {
 			continue
@@ -38,6 +39,7 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	}
 
 	reportSentArguments(sh, name, args, ops, in)
+	sh.Yield()
 
 	switch {
 	case judged || local:

@@ -97,6 +97,8 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 
 	examineProjectProgram(sh, name, args)
 	aimsAtProduction(sh, word, name, args)
+	sh.Yield()
+
 	followOptions(sh, name, args, in)
 	findHiddenCommands(sh, name, args)
 	disarms(sh, name, args)
@@ -116,6 +118,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 	defer touchHosts(sh, before, addresses)
 	defer complete(sh, before, word, name, args, in)
 
+	sh.Yield()
 	if p := functionFor(name); p != nil {
 		return out + p(sh, append([]string{name}, args...), in)
 	}

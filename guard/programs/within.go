@@ -177,6 +177,7 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 	}
 
 	for i, arg := range args {
+		sh.Yield()
 		arg = strings.TrimLeft(arg, "!+: ")
 		words := strings.Fields(arg)
 		switch {

@@ -116,6 +116,12 @@ func (c *Call) Yield() {
 	}
 }
 
+// Abs is [place.Map.Abs]. It also yields, because most loops over a command's operands call it.
+func (c *Call) Abs(name, dir string) string {
+	c.Yield()
+	return c.Map.Abs(name, dir)
+}
+
 // Work returns the work so far, in bytes of text. It does not depend on the machine.
 func (c *Call) Work() int { return max(c.work, c.steps*(workBytesMax/stepsMax)) }
 

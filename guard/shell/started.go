@@ -4,6 +4,8 @@ import "github.com/bizra/bizra/guard/mark"
 
 // Started collects the programs and the connections that a call starts. A nil Started collects nothing.
 type Started struct {
+	UnseenStatements bool // a database client runs statements that the call does not contain
+
 	Names      []string
 	Incomplete bool // the call may start others, whose names the guard could not find out
 

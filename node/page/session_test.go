@@ -198,7 +198,7 @@ func TestSessionPageWithOneProofForEachCall(t *testing.T) {
 	a := newAuthor(t)
 	a.session = "s1"
 	s := a.site(t)
-	head := a.to(fmt.Sprintf("%x", a.node.Document.Digest()), "computing")
+	head := a.to(fmt.Sprintf("%x", a.node.Document.Digest()), "computing", "region", "a")
 	head = a.to(head, "computing")
 	a.send()
 	if text := s.get("/sessions/s1", http.StatusOK); strings.Contains(text, "NTU belief") {

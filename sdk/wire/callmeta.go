@@ -10,7 +10,7 @@ import (
 // Values of [CallMeta.Verdict].
 const (
 	VerdictDenied      = "denied"       // a rule is against the call, and it did not run
-	VerdictWithheld    = "withheld"     // it did not run because of a fault or a limit
+	VerdictWithheld    = "withheld"     // it did not run, and that costs no reputation: a fault, a limit, a local rule
 	VerdictNotEnforced = "not enforced" // a rule is against the call, but it ran
 )
 

@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
@@ -92,42 +90,13 @@ func Explain(fault error) string {
 	return fault.Error()
 }
 
-// Tools and programs that change nothing. Each addition lets more calls run without a record.
-const (
-	readingTools = "Read Grep Glob LS NotebookRead read_file read_many_files list_directory " +
-		"glob grep grep_search search_file_content view read list"
-	readingPrograms = "cat cd df du echo free grep head id ls ps pwd stat tail uname uptime wc which whoami"
-)
-
 // onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes
 // have none.
 func onlyReads(call *Call, ruled *RuleDecision) bool {
 	if slices.ContainsFunc(ruled.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
 		return false
 	}
-	return isPlainRead(call.Tool, analysis.Arguments(call.Input))
-}
-
-// isPlainRead reports whether a call uses only [readingTools] or [readingPrograms].
-func isPlainRead(tool string, arguments map[string]any) bool {
-	command, isCommand := guard.Subject(tool, arguments)
-	if !isCommand {
-		return slices.Contains(strings.Fields(readingTools), tool)
-	}
-
-	command = strings.ReplaceAll(command, "&&", "|")
-	if strings.ContainsAny(command, "&;<>$`(){}\\\n") {
-		return false // it may write, or run something else
-	}
-
-	for part := range strings.SplitSeq(command, "|") {
-		words := strings.Fields(part)
-		if len(words) == 0 || !slices.Contains(strings.Fields(readingPrograms), words[0]) {
-			return false
-		}
-	}
-
-	return true
+	return analysis.IsPlainRead(call.Tool, analysis.Arguments(call.Input))
 }
 
 // recordFault stores an attempt with the verdict that the agent gets because of a fault, as far as that is possible.

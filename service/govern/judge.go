@@ -72,7 +72,8 @@ type RuleDecision struct {
 	Policy  string         // hash of the constitution that decided
 	Asking  []*effect.Rule // of all layers; an approval must satisfy each
 
-	// Forbidden says that a deny rule applies, and not just a limit or a fault. Only that costs reputation.
+	// Forbidden says that a deny rule of the federation or the region applies, and not just a limit. Only that costs
+	// reputation, because a stranger may have written a project's rules.
 	Forbidden bool
 
 	// These come from the rules of the federation and the region alone, so they may go into a proof.
@@ -114,8 +115,9 @@ func (j *Judge) judge(about *subject, call guard.Call) RuleDecision {
 		return traced.Programs, nil
 	}
 
-	// The guard lists no effect for a harmless read. But an open breaker passes only calls that declare one.
-	if about.breakerOpen && len(traced.Findings) == 0 && isPlainRead(call.Tool, call.Input) {
+	// The guard lists no effect for a harmless read. But an open breaker passes a private call only if it has one.
+	about.passesBreaker = about.breakerOpen && analysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
+	if about.passesBreaker && len(traced.Findings) == 0 {
 		read := effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.UnknownPlace}
 		traced.Findings = []guard.Finding{{Effect: read}}
 	}

@@ -28,10 +28,11 @@ type subject struct {
 	project string                         // root folder; "" has no layer
 	fits    func(*effect.Rule, int64) bool // see [Machine.Fits]
 
-	folders     folders // zero for a model call
-	perTurn     bool    // see [Call.PerTurn]
-	breakerOpen bool
-	isMemory    bool // the region applies only its rules to memory.store
+	folders       folders // zero for a model call
+	perTurn       bool    // see [Call.PerTurn]
+	breakerOpen   bool
+	passesBreaker bool // the breaker is open, but the call only reads
+	isMemory      bool // the region does not analyze memory.store
 
 	ofSDK bool                                         // see [origin.Call.OfSDK]
 	rate  func([]origin.Target) (origin.Rating, error) // may be nil
@@ -104,6 +105,7 @@ func (w *judgment) applyShared(findings []guard.Finding) {
 	inProof := w.decide(rules, ruled.Effects)
 	w.tighten(rules, &inProof, nil)
 	ruled.Shared = inProof.Verdict
+	ruled.Forbidden = inProof.Forbidden
 
 	for _, i := range inProof.Trials {
 		ruled.Trials = append(ruled.Trials, &rules[i])
@@ -178,9 +180,6 @@ func (w *judgment) tighten(rules []effect.Rule, decision *effect.Decision, findi
 		if !slices.ContainsFunc(ruled.Asking, isSame) {
 			ruled.Asking = append(ruled.Asking, &rules[i])
 		}
-	}
-	if decision.Forbidden && !strings.HasSuffix(rules[decision.Rule].Name, "/"+settings.RuleInvalidFile) {
-		ruled.Forbidden = true
 	}
 	if !decision.Verdict.Stricter(ruled.Verdict) {
 		return

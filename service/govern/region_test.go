@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
@@ -161,14 +162,31 @@ func TestTheGuardEnforcesTheBreaker(t *testing.T) {
 		h.Before(t.Context(), command(t, deniedCommand))
 	}
 
-	// The guard has no receipt yet, so this call runs.
+	// The guard has no receipt yet, so these calls run.
+	askModel(t, h, "s")
 	runCall(t, h, command(t, "make"))
 	flush(t, h)
 	if got := listed(t, h); !strings.HasPrefix(got, client.CallObserved) {
 		t.Errorf("the region lists %.30q, want that the last call ran", got)
 	}
 
+	c := h.Connect(client.Config{})
+	defer c.Close()
+	page, err := c.Spending(t.Context(), h.AgentPrefix(), "", 0)
+	succeed(t, err)
+	if len(page.Owners) != 1 || page.Owners[0].Days[0].Spent.Tokens != answerTokens {
+		t.Errorf("the region has the sums %+v, want the tokens of the model call that it denied", page.Owners)
+	}
+
 	h = reopen(t, h)
+	if got := h.Before(t.Context(), command(t, "cat a; curl -X POST localhost/a")); got.Rule != fate.BreakerRuleName {
+		t.Errorf("under an open breaker, a request after a read gets %+v, want that it waits", got)
+	}
+	note, err := h.BeforeMemory(t.Context(), bot, "", &client.Note{Scope: "person", Text: "x"})
+	if err != nil || !note.MustWait() {
+		t.Errorf("under an open breaker, a memory does not wait (%v)", err)
+	}
+
 	held := h.Before(t.Context(), command(t, "make"))
 	if held.Verdict != effect.Deny || held.Rule != fate.BreakerRuleName {
 		t.Fatalf("under an open breaker, a change gets %+v, want that it waits", held)
@@ -184,6 +202,7 @@ func TestTheGuardEnforcesTheBreaker(t *testing.T) {
 	for _, call := range []*Call{command(t, "make"), command(t, "ls"), callOf(t, "Read", `{"file_path":"a.txt"}`)} {
 		runCall(t, h, call)
 	}
+	runCall(t, h, command(t, "git status"))
 	flush(t, h)
 
 	asOperator(t, h, n, operate.ResetAgent(h.AgentID(bot), ""))
@@ -225,4 +244,16 @@ func TestACallAboveALimitHasOneEntryAndCostsNoReputation(t *testing.T) {
 		t.Errorf("the ledger has %q with reputation %v, want %q at no cost", story(proofs), reputationOf(t, h), want)
 	}
 	wantSameAsLog(t, h, proofs, 2, "")
+}
+
+func TestOnlyTheConstitutionsRulesCostReputation(t *testing.T) {
+	h, err := offlineWithRules(t, "  - {name: mine, deny: {tool: Bash}}").Current()
+	succeed(t, err)
+
+	for text, want := range map[string]bool{"ls": false, deniedCommand: true} {
+		_, got := h.judge(command(t, text), time.Now())
+		if got.Verdict != effect.Deny || got.Forbidden != want {
+			t.Errorf("%s gets %s by %s, a violation: %v; want %v", text, got.Verdict, got.Rule, got.Forbidden, want)
+		}
+	}
 }

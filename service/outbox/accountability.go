@@ -2,11 +2,14 @@ package outbox
 
 import (
 	"context"
+	"encoding/json"
 	"os"
 	"time"
 
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/store"
 )
 
 // A call is recorded after it has run, so the guard must know two facts of the accountability score beforehand:
@@ -70,4 +73,31 @@ func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 
 	known := o.askAdmission(ctx, agentID)
 	return known.Who != nil && !known.Attended
+}
+
+// lateAfter is about how long a breaker stays open after a burst of violations.
+const lateAfter = 20 * time.Minute
+
+func isLate(item *store.Item) bool {
+	at, err := time.Parse(store.TimeForm, item.At)
+	return err == nil && time.Since(at) > lateAfter
+}
+
+// excuseIfLate returns the step of an item. An old denial becomes a record that costs no reputation. The region counts
+// a violation when it arrives, so the denials of several days offline would look like one burst.
+func excuseIfLate(item *store.Item) store.Step {
+	if item.Kind != store.ItemDenied || !isLate(item) {
+		return item.Step
+	}
+
+	var data StepData
+	if json.Unmarshal(item.Step.Data, &data) != nil || data.Meta.Verdict != wire.VerdictDenied {
+		return item.Step
+	}
+
+	data.To = StateSuspended
+	data.Reason = "the agent's machine denied a call, and reports that late"
+	data.Meta.Verdict = wire.VerdictWithheld
+	data.Texts = item.Step.Texts
+	return data.Step()
 }

@@ -270,7 +270,7 @@ func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.Private
 	case queue.unattended && item.claimsClick():
 		return errors.New("a click approved its call, but the agent is not attended in this region")
 	default:
-		return signer.addEnvelope(stepID{Seq: item.Seq}, item.Step)
+		return signer.addEnvelope(stepID{Seq: item.Seq}, excuseIfLate(item.Item))
 	}
 }
 

@@ -65,7 +65,7 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 	}
 
 	// The entry of the refused step has lowered the reputation already.
-	if len(item.Proofs) > 0 && meta.Verdict == wire.VerdictDenied {
+	if (len(item.Proofs) > 0 || isLate(item)) && meta.Verdict == wire.VerdictDenied {
 		meta.Verdict = wire.VerdictWithheld
 	}
 	if was.Log.ID != "" {

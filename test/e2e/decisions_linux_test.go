@@ -228,14 +228,15 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	if call.Private {
 		input = fmt.Sprintf(`{"entropy":0.5,"length":9,"sha256":"%064d"}`, 0)
 	}
-	fields := fmt.Sprintf(`"session":%q,"tool":%q,"input":%s`, call.id, call.Tool, input)
+
+	policy, err := c.region.Policy(c.t.Context())
+	failOn(c.t, err)
+	fields := fmt.Sprintf(`"region":%q,"session":%q,"tool":%q,"input":%s`, policy.Region, call.id, call.Tool, input)
 	if !call.NoFolders {
 		fields += fmt.Sprintf(`,"folders":{"dir":%q,"project":%[1]q,"home":%q}`, c.project, c.home)
 	}
 
 	data, err := pci.Parse([]byte("{"+fields+"}"), pci.Limits{})
-	failOn(c.t, err)
-	policy, err := c.region.Policy(c.t.Context())
 	failOn(c.t, err)
 	envelope, err := pci.Sign(pci.Draft{
 		AgentType: pci.AgentPAT, AgentID: "http", Action: action.SessionTransition, Data: data,

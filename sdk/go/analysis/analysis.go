@@ -125,6 +125,9 @@ func (c *call) conclude() {
 		c.result.Effects = guard.Effects(c.findings)
 	}
 
+	isVisible := !c.unreadable && c.args.Kind() != pci.NullKind && c.result.Gap != outcome.GapPrivate
+	c.result.ReadOnly = isVisible && OnlyReads(c.tool, c.arguments, c.result.Effects)
+
 	if c.input.Kind() != pci.NullKind {
 		c.evaluateRules()
 	}

@@ -80,6 +80,9 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 	for _, c := range []struct{ fields, attachment, want string }{
 		{bash + `{"command":"go test ./..."}`, "", "allow"},
 		{bash + harmful, "", "deny"},
+		{bash + `{"command":"psql -f orders.sql"}`, "", "allow disk"},
+		{bash + `{"command":"bizra agent reset a"}`, "", "deny"},
+		{bash + `{"command":"bizra agent register --agent b=b.key"}`, "", "deny"},
 		{bash + `"rm -rf /"`, "", "deny"},
 		{bash + `["rm","-rf","/"]`, "", "deny"},
 		{bash + `{"command":{"line":"rm -rf /"}}`, "", "deny"},
@@ -129,6 +132,34 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s with %.50q: %s by %v, want %s", c.fields, c.attachment, got, found, c.want)
+		}
+	}
+}
+
+func TestWhatAnInputProves(t *testing.T) {
+	analyzer := New(defaultPolicy())
+	for command, want := range map[string]struct{ read, change bool }{
+		"ls":                                {read: true},
+		"git status && git diff | head":     {read: true},
+		"cat a":                             {read: true},
+		"git diff --output=/tmp/a":          {},
+		"git diff --o''utput=/tmp/a":        {},
+		"go test ./...":                     {},
+		"source x.sh":                       {},
+		"codex exec hello":                  {},
+		"cat a; curl -X POST localhost/a":   {},
+		"psql -h db-prod -f orders.sql":     {},
+		"psql -h db-prod -f old-orders.sql": {},
+		"mysql -h db-prod < orders.sql":     {},
+		"mongosh --host db-prod orders.js":  {},
+		"sqlcmd -S db-prod -i orders.sql":   {},
+		"psql -h db-prod -c 'drop table a'": {change: true},
+		"psql -f orders.sql; rm a":          {change: true},
+		"bizra agent reset a":               {change: true},
+	} {
+		found := analyzer.Analyze(stepOf(t, fmt.Sprintf(`"tool":"Bash","input":{"command":%q}`, command)))
+		if found.ReadOnly != want.read || found.ProvesChange() != want.change {
+			t.Errorf("%s: %s, want %+v", command, factsOf(found), want)
 		}
 	}
 }
@@ -187,6 +218,16 @@ func TestHostileInputYieldsAndIsBounded(t *testing.T) {
 	}
 }
 
+func TestACommandYieldsBetweenItsOperands(t *testing.T) {
+	const operands = 1000
+	data, _ := stepOf(t, `"tool":"Bash","input":{"command":"`+strings.Repeat("a ", operands)+`"}`)
+	yields := 0
+	NewEngine().Analyze(refundPolicy(), data, nil, func() { yields++ })
+	if yields < 3*operands {
+		t.Errorf("%d yields for %d operands, want some in each pass over them", yields, operands)
+	}
+}
+
 func TestRepeat(t *testing.T) {
 	const (
 		plain    = `"tool":"Bash","input":{"command":"rm -rf /"}`
@@ -234,7 +275,7 @@ func TestRepeat(t *testing.T) {
 // TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
 // appending a case does not fail it.
 func TestGuardVersion(t *testing.T) {
-	golden := map[string]string{"1": "5214631386ef3d4b"}
+	golden := map[string]string{"1": "af8c7aae6a03a3c0"}
 
 	analyzer := New(refundPolicy())
 	sum := sha256.New()

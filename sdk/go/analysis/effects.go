@@ -107,6 +107,9 @@ func (c *call) examine(at folders) (findings []guard.Finding) {
 		findings = append(findings, trace.Findings...)
 		c.programs = append(c.programs, trace.Programs...)
 		c.unknownPrograms = c.unknownPrograms || !trace.Complete
+		if trace.UnseenStatements && c.result.Gap == "" {
+			c.result.Gap = outcome.GapDisk
+		}
 	}
 	return findings
 }

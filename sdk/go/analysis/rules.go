@@ -21,7 +21,7 @@ func (c *call) evaluateRules() {
 		Declared: c.declared,
 		Found:    c.result.Effects,
 		DryRun:   c.result.DryRun,
-		Complete: c.result.Gap == "",
+		Complete: c.result.Complete(),
 	}
 
 	evaluated := conditions{call: c, shares: map[condition.Share]*condition.Evaluation{}, holds: map[string]bool{}}

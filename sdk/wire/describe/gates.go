@@ -191,8 +191,12 @@ func fidelityText(details *outcome.Details) string {
 }
 
 func accountabilityText(details *outcome.Details) string {
-	reason := details.Fate.Scores.Accountability.Reason
+	score := details.Fate.Scores.Accountability
+	reason := score.Reason
 	phrase := reason.Phrase()
+	if reason == fate.ReasonReadOnly && score.By == fate.BySender {
+		phrase = "the circuit breaker is open, but the sender declares only reads"
+	}
 	if reason == fate.ReasonApproved {
 		phrase = "the circuit breaker is open, but the call was approved"
 	}
@@ -217,6 +221,8 @@ func ethicsText(details *outcome.Details) string {
 	switch {
 	case score.Reason == fate.ReasonClaimedSNR:
 		text = "no rule objects; the sender claims an SNR of " + Score(float64(score.Value))
+	case score.By == fate.BySender && (score.Reason == fate.ReasonNoObjection || score.Reason == fate.ReasonSNRExempt):
+		text = strings.Replace(text, "no rule objects", "no rule objects to the effects that the sender declares", 1)
 	case ruling == nil:
 	case score.Reason == fate.ReasonRuleDenies, score.Reason == fate.ReasonRuleAsks:
 		text = ruleText(ruling)

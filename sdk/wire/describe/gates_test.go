@@ -59,6 +59,18 @@ func TestOnlyWhatWasMeasuredHasACheckMark(t *testing.T) {
 				"✗ approval: approval-spent (region)",
 			},
 		},
+		"a private read under an open breaker": {
+			details: outcome.Details{
+				Fate: scored(fate.Facts{BreakerOpen: true, OnlyReads: true, EffectsClaimed: true, ClaimedSNR: 1}),
+			},
+			want: []string{
+				"FATE 1.00, 2 of 4 measured",
+				"– fidelity: input is private, so the effects are the sender's word (sender)",
+				"✓ accountability: the circuit breaker is open, but the sender declares only reads (sender)",
+				"– transparency: nothing demanded (region)",
+				"✓ ethics: no rule objects to the effects that the sender declares; SNR not measured (sender)",
+			},
+		},
 		"a step that is no call": {
 			details: outcome.Details{Session: "s1", State: "terminated", NTU: &ntu.State{Belief: 0.6}},
 			want: []string{

@@ -171,6 +171,7 @@ _ANALYSIS = {
     "amounts?": Many({"argument": text(128), "millionths": INT}, 64, 1),
     "cleared? held?": lambda v: fits(v, Many(text(96), 512, 1)) and v == sorted(v),
     "dry_run?": lambda v: v is True,
+    "read_only?": lambda v: v is True,
     "effects?": Many(_EFFECT, 32, 1),
     "gap?": text(16, "(?s).+"),
     "guard policy": text(32),

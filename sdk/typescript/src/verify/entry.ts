@@ -47,6 +47,7 @@ const analysis = object({
   guard: text(32), policy: text(32), gap: optional(shortName), cleared: conditions, held: conditions,
   amounts: optional(list(object({ argument: text(128), millionths: whole }), 64, 1)),
   dry_run: optional(where(bool, "left out if it is false", (set) => set)),
+  read_only: optional(where(bool, "left out if it is false", (set) => set)),
   effects: optional(list(effect, 32, 1)),
 });
 const ruling = object({
