@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestAnApprovalBindsTheInput(t *testing.T) {
@@ -13,7 +14,7 @@ func TestAnApprovalBindsTheInput(t *testing.T) {
 	found := finds(discardsEdits)
 
 	for _, asks := range []bool{true, false} {
-		c := newCaller(t)
+		c := newCaller(t, fsmtest.Market)
 		if asks {
 			c.gets(approvalNeeded, found, "request", request, "input", "another")
 			wantReason(t, c.approve(discardsEdits), "request-differs")

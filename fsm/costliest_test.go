@@ -191,7 +191,7 @@ func costliest() []worst {
 			r.want(pci.Success, env)
 			return env
 		}},
-		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
+		{name: "approval.grant", bytes: 15 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			approver := r.owned(strings.Repeat("o", 256-len(id))+id, "acme", true)
 			next := func(call int) *pci.Envelope {
 				return approver.Sign("approval.grant", approvalData(a.AgentID, call, r.now+oneDay, true), "", fresh(id, call))

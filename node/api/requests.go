@@ -104,19 +104,41 @@ func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
 				"An approver and its owner's agents may list those of that approver, once an operator has accepted it.")
 		}
 
-		list, next, err := v.Requests(filter, time.Now().UnixMilli(), a.limit())
-		if err != nil {
-			return nil, err
+		return jsonReply(s.inboxPage(v, filter, a.limit(), sees))
+	})
+}
+
+// inboxTextBytes ends a page of requests early. Escaping makes a text up to six times as long, and one agent must not
+// be able to make a page too long for clients.
+const inboxTextBytes = 1 << 20
+
+func (s *Server) inboxPage(v view, filter fsm.RequestFilter, countMax int, sees sight) (wire.Requests, error) {
+	now := time.Now().UnixMilli()
+	list, next, err := v.Requests(filter, now, countMax)
+	if err != nil {
+		return wire.Requests{}, err
+	}
+
+	page := wire.Requests{Requests: make([]wire.Request, 0, len(list)), Next: next}
+	size := 0
+	for i := range list {
+		if size > inboxTextBytes {
+			_, page.Next, err = v.Requests(filter, now, i)
+			return page, err
 		}
 
-		page := wire.Requests{Requests: make([]wire.Request, len(list)), Next: next}
-		for i := range list {
-			if page.Requests[i], err = s.showRequest(&list[i], sees); err != nil {
-				return nil, err
-			}
+		shown, err := s.showRequest(&list[i], sees)
+		if err != nil {
+			return page, err
 		}
-		return jsonReply(page, nil)
-	})
+		page.Requests = append(page.Requests, shown)
+
+		size += len(shown.Text) + len(shown.Bound)
+		for _, attachment := range shown.Attachments {
+			size += len(attachment.Text)
+		}
+	}
+	return page, nil
 }
 
 func (v view) sightOfInbox(who viewer, approverKey *[32]byte) (sight, error) {

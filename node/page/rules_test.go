@@ -112,13 +112,24 @@ func (s *shop) call(tool string, more map[string]any, texts ...detached.Text) st
 	return strconv.FormatInt(*receipt.Index, 10)
 }
 
+// refund submits a call whose input has the same digest each time.
+func (s *shop) refund(amount int, more map[string]any, texts ...detached.Text) {
+	s.t.Helper()
+	input := detached.Text{Text: fmt.Sprintf(`{"amount":%d}`, amount)}
+	digest, err := input.Digest()
+	s.must(err)
+
+	more["input"] = digest.Fields()
+	s.call("goodwill", more, append(texts, input)...)
+}
+
 func (s *shop) askRefund(amount int) *wire.Request {
 	s.t.Helper()
 	text := detached.Text{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
 	digest, err := text.Digest()
 	s.must(err)
 
-	s.call("goodwill", map[string]any{"request": digest.Fields()}, text)
+	s.refund(amount, map[string]any{"request": digest.Fields()}, text)
 	request, err := s.region.Request(s.t.Context(), "bot", hex.EncodeToString(digest.SHA256[:]), nil)
 	s.must(err)
 	return request
@@ -141,7 +152,7 @@ func TestRulesAndTheirCalls(t *testing.T) {
 	s.accepted(s.region.Reject(t.Context(), rejected, "It was paid twice.", s.fay))
 	approved := s.askRefund(900)
 	s.accepted(s.region.Approve(t.Context(), client.GrantFor(approved, time.Now().Add(time.Hour)), s.fay))
-	s.call("goodwill", map[string]any{"approval": approved.Call})
+	s.refund(900, map[string]any{"approval": approved.Call})
 
 	for path, wants := range map[string][]string{
 		"/governance": {

@@ -86,7 +86,7 @@ func (l *variedLedger) finish(session string, more ...any) {
 }
 
 func (l *variedLedger) anyCall(session string) {
-	input := object{"tool": "Bash", "command": []string{"echo done", "go test ./shop", "make docs"}[l.random.IntN(3)]}
+	input := object{"command": []string{"echo done", "go test ./shop", "make docs"}[l.random.IntN(3)]}
 
 	switch l.random.IntN(8) {
 	case 0: // denied
@@ -97,7 +97,7 @@ func (l *variedLedger) anyCall(session string) {
 		l.approval()
 	case 3:
 		ancestor := l.heads[session]
-		l.step(session, "computing", "input", input)
+		l.step(session, "computing", "tool", "Bash", "input", input)
 		l.step(session, "failed")
 		l.submit(session, action.SessionRollback, object{"session": session, "ancestor": ancestor, "reason": "retry"})
 		l.step(session, "active")
@@ -108,7 +108,7 @@ func (l *variedLedger) anyCall(session string) {
 		model["took_ms"] = l.random.IntN(900)
 		l.finish(session, "meta", meta, "spent", object{"tokens": 70})
 	default:
-		l.step(session, "computing", "input", input)
+		l.step(session, "computing", "tool", "Bash", "input", input)
 		l.finish(session, "spent", object{"tokens": 1})
 	}
 }

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	inboxPageSize = 5    // so many requests with their longest texts fit in one response
-	inboxPagesMax = 2048 // ends the answers of a node that names further pages for ever
+	inboxPageSize = 10
+	inboxPagesMax = 1024 // ends the answers of a node that names further pages for ever
 	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
 )
 

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -52,5 +53,41 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 		if receipt, _ := refund(900); !receipt.Accepted() {
 			t.Errorf("%s: the approved input got %q", mode, receipt.Message)
 		}
+	}
+}
+
+func TestLongInputsDoNotBreakTheInbox(t *testing.T) {
+	check.E2E(t)
+
+	ctx := t.Context()
+	node := must(nodetest.Start(ctx, fsmtest.Rules))
+	defer node.Stop()
+	region := must(client.New(client.Config{URLs: []string{node.URL}}))
+	defer region.Close()
+
+	const calls = 12
+	long := strings.Repeat("<", 60_000)
+	sender := client.Sender{Key: must(pci.GenerateKey())}
+	must(region.Submit(ctx, must(region.Complete(ctx, must(client.Opening("s")), sender)).Submission()))
+	for i := range calls {
+		text := client.DeriveSalt([32]byte{byte(i)}, long)
+		payload := &client.Payload{Action: "session.transition"}
+		input := client.DeriveSalt(text.Salt, `"`+long+`"`)
+		folders := client.DeriveSalt(text.Salt, `{"dir":"`+long+`"}`)
+		payload.Data = must(pci.FromGo(map[string]any{
+			"session": "s",
+			"tool":    "note",
+			"request": must(text.Digest()).Fields(),
+			"input":   must(input.Digest()).Fields(),
+			"folders": must(folders.Digest()).Fields(),
+		}))
+
+		proof := must(region.Complete(ctx, payload, sender))
+		proof.Texts = append(proof.Texts, text, input, folders)
+		must(region.Submit(ctx, proof.Submission()))
+	}
+
+	if inbox, err := region.Inbox(ctx, client.Inbox{}); err != nil || len(inbox) != calls {
+		t.Errorf("the inbox has %d calls (%v), want %d", len(inbox), err, calls)
 	}
 }
