@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -226,10 +225,7 @@ func TestReservationsWithOneProofPerCall(t *testing.T) {
 	alice.wantReserved(1)
 
 	// A step that is not a call has no FATE scores, but needs a license too.
-	denied := r.refuses(alice.agent.Sign("session.transition", withGPUs("s", "suspended", 4), tip), "unlicensed")
-	if got := wire.GateOf(denied.Public(0)); got != wire.GateLicense {
-		t.Errorf("the denial names the gate %q, want %q", got, wire.GateLicense)
-	}
+	r.refuses(alice.agent.Sign("session.transition", withGPUs("s", "suspended", 4), tip), "unlicensed")
 	r.sealed()
 	r.checked()
 }

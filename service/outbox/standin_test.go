@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/constitution"
@@ -27,6 +28,8 @@ func FuzzStandIn(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, data []byte) {
+		excuseIfLate(&store.Item{Kind: store.ItemDenied, At: store.TimeText(time.Time{}), Step: store.Step{Data: data}})
+
 		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.withoutCredentials(data)}}
 		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
 		succeed(t, err)

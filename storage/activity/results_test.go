@@ -30,6 +30,7 @@ func (s script) submit(actionName, on string, data object) string {
 func (s script) step(on, to string, more ...any) string {
 	if on == "" {
 		on = fmt.Sprintf("%x", s.region.Document().Digest())
+		more = append(more, "region", "a")
 	}
 	return s.submit(action.SessionTransition, on, fsmtest.Transition("s", to, more...))
 }

@@ -1,0 +1,17 @@
+package wire
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/pci"
+)
+
+// A step that is not a call has no FATE scores, so only its action tells it from a trade.
+func TestGateOfALicenseDenial(t *testing.T) {
+	for name, want := range map[string]Gate{action.SessionTransition: GateLicense, action.MarketBuy: GateMarket} {
+		if got := GateOf(&Receipt{Code: pci.RejectADLInvalidTx, Action: name, Index: new(int64)}); got != want {
+			t.Errorf("a denied %s names the gate %q, want %q", name, got, want)
+		}
+	}
+}
