@@ -233,7 +233,7 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	if eval.act.name != action.MarketPay {
 		eval.out.Market.License = &did.License
 	}
-	return m.trimReservations(mk, eval.at.log, actor.Owner, did.Seller)
+	return nil
 }
 
 // settleDue settles the market's epochs that have ended, if any, in one entry.
@@ -271,7 +271,7 @@ func (m *Machine) settle(mk *market.Market, logTime int64) error {
 	m.enter(LayerMarket)
 	settled, err := mk.Epoch(logTime)
 	if err == nil {
-		err = m.sweepReservations(mk, logTime)
+		err = m.sweepReservations(logTime)
 	}
 	m.leave(LayerMarket)
 	if err != nil {

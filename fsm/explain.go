@@ -44,7 +44,7 @@ func (r *Receipt) explain() string {
 func explainUnlicensed(u *outcome.Unlicensed) string {
 	if u.Reserved > 0 {
 		return fmt.Sprintf("data.resource needs %d units of %v. Owner %.80q has licenses for %d, but other calls have "+
-			"reserved %d of them. A reservation ends with the next step after its call, or after an hour. "+
+			"reserved %d. A reservation ends with the next step after its call, or after an hour. "+
 			"Wait for that, or get more units with `bizra market buy %v %d --price CREDITS`.",
 			u.Asked, u.Resource, u.Owner, u.Held, u.Reserved, u.Resource, u.Asked+u.Reserved-u.Held)
 	}

@@ -14,9 +14,12 @@ import (
 // A step that names a resource reserves its units until its tip moves on, for at most [market.ReservationMillis]. The
 // time limit also covers sessions that are abandoned or expire. Each owner has one record with its reservations. A
 // second record leads from the tip to the owner, because an agent of another owner may take the next step.
+//
+// A reservation outlives its license, because the call is still running. Otherwise an owner could release units, buy
+// them back, and use them again.
 
 // sweptReservationsMax is the number of reservations after which an epoch looks at no further owner, so that it fits in
-// one commit. The gate does not depend on the sweep: it drops ended reservations before it counts.
+// one commit. The gate does not depend on the sweep: it drops expired reservations before it counts.
 const sweptReservationsMax = 1 << 14
 
 // reservations is the record of an owner whose units are in use.
@@ -105,7 +108,7 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 	}
 
 	needs := eval.act.needs
-	reserved := m.dropEnded(rec, held, eval.at.log)
+	reserved := m.dropExpired(rec, eval.at.log)
 	if needs.quantity > held[needs.kind]-reserved[needs.kind] {
 		eval.out.Unlicensed = &outcome.Unlicensed{
 			Owner:    owner,
@@ -138,19 +141,12 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 	return m.putReservations(rec)
 }
 
-// dropEnded removes the reservations that have expired, and then the newest ones until the held units cover the rest.
-// It returns the units that stay reserved. The caller must store the record.
-func (m *Machine) dropEnded(
-	rec *reservations, held [market.ResourceCount]int64, logTime int64,
-) (reserved [market.ResourceCount]int64) {
-	var wanted [market.ResourceCount]int64
+// dropExpired removes the expired reservations, and returns the units that stay reserved. The caller must store the
+// record.
+func (m *Machine) dropExpired(rec *reservations, logTime int64) (reserved [market.ResourceCount]int64) {
 	kept := rec.Calls[:0]
 	for _, call := range rec.Calls {
-		expired := logTime >= call.UntilMillis
-		if !expired {
-			wanted[call.Resource] += call.Units
-		}
-		if expired || wanted[call.Resource] > held[call.Resource] {
+		if logTime >= call.UntilMillis {
 			m.scratch.Delete(reservingTipKey(call.Tip))
 			continue
 		}
@@ -163,32 +159,8 @@ func (m *Machine) dropEnded(
 	return reserved
 }
 
-// trimReservations removes the ended reservations of owners that may have lost units.
-func (m *Machine) trimReservations(mk *market.Market, logTime int64, owners ...string) error {
-	for _, owner := range owners {
-		rec, err := m.reservationsOf(owner)
-		if err != nil {
-			return err
-		}
-		if len(rec.Calls) == 0 {
-			continue
-		}
-
-		held, err := mk.Units(logTime, owner)
-		if err != nil {
-			return fmt.Errorf("look up licenses: %w", err)
-		}
-
-		m.dropEnded(rec, held, logTime)
-		if err := m.putReservations(rec); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// sweepReservations removes ended reservations after an epoch.
-func (m *Machine) sweepReservations(mk *market.Market, logTime int64) error {
+// sweepReservations removes expired reservations after an epoch.
+func (m *Machine) sweepReservations(logTime int64) error {
 	enough := errors.New("enough for one epoch")
 	var owners []string
 	seen := 0
@@ -203,7 +175,19 @@ func (m *Machine) sweepReservations(mk *market.Market, logTime int64) error {
 	if err != nil && !errors.Is(err, enough) {
 		return err
 	}
-	return m.trimReservations(mk, logTime, owners...)
+
+	for _, owner := range owners {
+		rec, err := m.reservationsOf(owner)
+		if err != nil {
+			return err
+		}
+
+		m.dropExpired(rec, logTime)
+		if err := m.putReservations(rec); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reservationsOf returns an owner's record, which is empty if the state has none.

@@ -160,27 +160,31 @@ func TestReservationExpires(t *testing.T) {
 	r.checked()
 }
 
-func TestLosingUnitsEndsTheNewestReservations(t *testing.T) {
+func TestLosingUnitsEndsNoReservation(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	alice := r.gpuHolder("alice", 44)
 	bob := r.gpuHolder("bob", 1)
 	r.now += hour / 2
-	alice.reserves("oldest", 20)
-	alice.reserves("middle", 18)
-	alice.reserves("newest", 6)
+	running := alice.reserves("running", 44)
 
+	// The buyer need not wait, or a holder could block forced sales by reserving everything.
 	r.want(pci.Success, bob.buyPart(0, 2))
-	if n := r.count([]byte("Smarket/tip/")); n != 2 {
-		t.Errorf("%d tips have a reservation after the sale, want 2", n)
-	}
-	alice.wantReserved(38)
+	bob.reserves("bought", 3)
+	alice.wantReserved(44)
 
 	// The epoch leaves her 33 units.
 	r.now += hour / 2
-	alice.wantReserved(20)
+	alice.wantReserved(44)
 
 	r.want(pci.Success, alice.sign("market.release", "license", 0))
-	r.wantNoReservations()
+	r.want(pci.Success, alice.issue("gpu", 10, 20*credit))
+	tip := alice.begins("again")
+	r.refuses(alice.agent.Sign("session.transition", withGPUs("again", "computing", 10), tip), "unlicensed")
+
+	alice.does("session.transition", fsmtest.Transition("running", "validated"), running)
+	alice.does("session.transition", withGPUs("again", "computing", 10), tip)
+	r.sealed()
+	r.checked()
 }
 
 func TestReservationsMax(t *testing.T) {

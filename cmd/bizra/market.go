@@ -111,8 +111,12 @@ func (opts *marketHoldersOptions) read(
 func printHolders(w io.Writer, all *client.Holders) {
 	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
 	for _, h := range all.Holders {
+		taxed := "-"
+		if h.Taxed != 0 {
+			taxed = h.Taxed.String()
+		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n",
-			h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
+			h.Owner, credits(h.Balance), credits(h.Declared), taxed, cmp.Or(numbers(h.Licenses), "-"))
 	}
 }
 

@@ -54,7 +54,6 @@ type Grant struct {
 // StepResult is the result of a step.
 type StepResult struct {
 	License int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
-	Seller  string  // of [Buy]
 	Paid    int64   // micro-credits that changed hands, without tax
 	Tax     int64   // tax paid by the accounts that the step changed, micro-credits
 	Lapsed  []int64 // licenses of these accounts that had lapsed
@@ -282,7 +281,6 @@ func (b Buy) transfer(st *step, seller, buyer *account) error {
 
 	st.outcome.Paid = cost
 	st.outcome.License = license.Number
-	st.outcome.Seller = seller.holder.Owner
 	return nil
 }
 
