@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/grant"
@@ -77,6 +78,8 @@ type work struct {
 	amounts  []outcome.Amount // sorted by argument
 	approval claimedApproval
 	request  *[32]byte // id of the call, if it asks for an approval or is a memory
+
+	promisesAttachments bool // data.folders is a digest, by which the sender says that it sends the folders and input
 
 	spent         budget.Amount
 	serial        serial
@@ -484,7 +487,9 @@ func (w *work) read(data *pci.Object) {
 	w.hasInput = input.Kind() != pci.NullKind
 
 	// Only the leader reads the folders. They are usually the digest of an attachment.
-	if folders, given := data.Any("folders"); given && folders.Kind() != pci.ObjectKind {
+	folders, hasFolders := data.Any("folders")
+	_, w.promisesAttachments = detached.ParseDigest(folders)
+	if hasFolders && folders.Kind() != pci.ObjectKind {
 		data.Fault("data.folders must be an object with dir, project and home, or the digest of one")
 	}
 	if meta, given := data.Any("meta"); given {

@@ -20,6 +20,14 @@ const analysisRoomBytes = 2 << 10
 // checkAnalysis denies a proof whose analysis cannot be used. Such a proof gets no entry.
 func (m *Machine) checkAnalysis(eval *evaluation) error {
 	analysis := eval.analysis
+
+	// Whoever relays a proof can drop its attachments. That must neither change the verdict nor use up the proof.
+	lacksAttachment := analysis == nil || analysis.Gap == outcome.GapPrivate
+	if lacksAttachment && eval.act.isCall() && eval.act.work.promisesAttachments {
+		return pci.Rejectf(pci.RejectSchema, "an attachment of the call's input or folders is missing: "+
+			"send it again with them, or leave out data.folders to keep the input private")
+	}
+
 	if analysis == nil {
 		return nil
 	}
@@ -79,7 +87,7 @@ func (w *work) combine(policy *constitution.Policy, analysis *outcome.Analysis, 
 	w.effects = effect.Union(w.effects, added)
 	facts.OnlyReads = w.onlyReads(analysis, facts.Input)
 
-	unseen := facts.Input == fate.InputPrivate || facts.Input == fate.InputMissing || facts.Input == fate.InputOpaque
+	unseen := !facts.Input.Disclosed() || facts.Input == fate.InputOpaque
 	facts.EffectsClaimed = unseen && !isDeclared
 	return added
 }
@@ -90,7 +98,7 @@ func (w *work) onlyReads(analysis *outcome.Analysis, input fate.Input) bool {
 	if analysis != nil && analysis.ReadOnly {
 		return len(w.effects) == 0 || effect.OnlyReads(w.effects)
 	}
-	return input != fate.InputAnalyzed && effect.OnlyReads(w.effects)
+	return input != fate.InputAnalyzed && input != fate.InputPartial && effect.OnlyReads(w.effects)
 }
 
 func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
@@ -99,15 +107,24 @@ func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
 		return fate.InputMissing
 	case analysis == nil || analysis.Gap == outcome.GapPrivate:
 		return fate.InputPrivate
+	case analysis.Gap == outcome.GapUnreadable:
+		return fate.InputUnreadable
 	case analysis.Gap == outcome.GapFolders:
 		return fate.InputNeedsFolders
 	case analysis.Gap == outcome.GapDisk:
 		return fate.InputNeedsDisk
 	case onlyUnknown(analysis.Effects):
 		return fate.InputOpaque
+	case slices.ContainsFunc(analysis.Effects, isUnknown):
+		return fate.InputPartial
 	default:
 		return fate.InputAnalyzed
 	}
+}
+
+// isUnknown reports whether an effect stands for a tool, a program or code that the guard could not follow.
+func isUnknown(e effect.Effect) bool {
+	return e.What == effect.UnknownThing || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }
 
 // onlyUnknown reports whether a call has effects, and nothing is known about any of them.

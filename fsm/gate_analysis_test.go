@@ -92,6 +92,34 @@ func TestAnUnusableAnalysisLeavesNoTrace(t *testing.T) {
 	}
 }
 
+func TestDroppingAnAttachmentLeavesNoTrace(t *testing.T) {
+	c := newCaller(t)
+	proof := c.sign("folders", map[string]any{"entropy": 0.5, "length": 9, "sha256": strings.Repeat("ab", 32)})
+	for _, stripped := range []*outcome.Analysis{nil, {Gap: outcome.GapPrivate}} {
+		if got := c.analyzed(proof, stripped); got.Code != pci.RejectSchema || got.HasEntry {
+			t.Errorf("with the analysis %+v: got %+v, want a refusal without an entry", stripped, got)
+		}
+	}
+	wantAccepted(t, c.analyzed(proof, finds(runsCode)))
+
+	// A retry gets the receipt, even if the attachments are erased by then.
+	wantAccepted(t, c.analyzed(proof, nil))
+}
+
+func TestInvisibleCharactersDoNotHideATool(t *testing.T) {
+	declared := effect.Declarations{"wire": {Does: "pays"}, "wi*": {Does: "reads"}}
+	rules := []effect.Rule{{Name: "wire", Decision: effect.Deny, Match: effect.Match{Tool: []string{"wire"}}}}
+	for tool, want := range map[string]bool{
+		"wire ": true, "wire\n": true, "wi\u200bre": true, "wire\u00a0": true, "wi re": false, "wireä": false,
+	} {
+		pays := declared.Find(tool).Does == "pays"
+		denied := effect.Decide(rules, effect.Call{Tool: tool}).Verdict == effect.Deny
+		if pays != want || denied != want {
+			t.Errorf("%q: pays is %v and denied is %v, want %v", tool, pays, denied, want)
+		}
+	}
+}
+
 func TestNewRegionRulesMakeAnAnalysisStale(t *testing.T) {
 	c := newCaller(t)
 	queued := c.underPolicy(finds(runsCode))

@@ -36,7 +36,8 @@ func (a *parsedAction) posesAsCall() bool {
 	}
 
 	w := &a.work
-	return len(w.effects) > 0 || w.tool != "" || len(w.amounts) > 0 || w.approval.given || w.request != nil
+	involvesPerson := w.approval.given || w.approval.click || w.request != nil
+	return len(w.effects) > 0 || w.tool != "" || len(w.amounts) > 0 || involvesPerson
 }
 
 // judgeFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
@@ -109,6 +110,7 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 
 	out.Added = w.combine(policy, call.Analysis, &facts)
 	facts.EffectsUnknown = onlyUnknown(w.effects)
+	facts.EffectsPartial = slices.ContainsFunc(w.effects, isUnknown)
 	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, w.asCall(call.Who))
 
 	verdict := w.applyRules(policy.Rules, call.Who, out, count)

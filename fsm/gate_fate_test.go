@@ -99,6 +99,9 @@ func TestFidelityIsMeasuredOnlyOnAnAnalyzedInput(t *testing.T) {
 	}{
 		{finds(runsCode), "x", fate.ReasonAnalyzed},
 		{nil, "x", fate.ReasonPrivateInput},
+		{finds(readsFiles, effect.UnknownProgram()), "x", fate.ReasonPartlyUnknown},
+		{finds(effect.Effect{Does: effect.Run, What: effect.Code, Where: effect.UnknownPlace}), "x", fate.ReasonPartlyUnknown},
+		{&outcome.Analysis{Gap: outcome.GapUnreadable}, "x", fate.ReasonUnreadable},
 		{finds(runsCode), nil, fate.ReasonNoInput},
 		{finds(effect.UnknownTool()), "x", fate.ReasonUnknownTool},
 		{&outcome.Analysis{Gap: outcome.GapPrivate}, "x", fate.ReasonPrivateInput},
@@ -112,6 +115,9 @@ func TestFidelityIsMeasuredOnlyOnAnAnalyzedInput(t *testing.T) {
 
 	if got := c.passes(nil).Fate.Scores.Ethics; got.Measured() {
 		t.Errorf("a call without known effects has the ethics score %+v, want none", got)
+	}
+	if got := c.passes(finds(readsFiles, effect.UnknownProgram())).Fate.Scores.Ethics; got.Measured() {
+		t.Errorf("a call with an unknown program has the ethics score %+v, want none", got)
 	}
 	if got := c.passes(nil, "to", "suspended", "effects", deletesHome); got.Fate != nil {
 		t.Errorf("a mere record has the scores %+v, want none", got.Fate)

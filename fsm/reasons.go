@@ -132,7 +132,7 @@ var sentences = map[string]string{
 	ReasonAnalysisStale: "The region's rules or agents changed while the call was being analyzed; send it again.",
 	reasonFate:          "The call fails FATE's fidelity, accountability or transparency; its scores say why.",
 	reasonEffectsState: "The rules judge only steps into computing, " +
-		"so this step must have no effects, tool, amounts, request or signed approval. " +
+		"so this step must have no effects, tool, amounts, request or approval. " +
 		"Leave them out, or go to computing.",
 	reasonApprovalNeeded: "With data.request, the call reaches its approvers. When one has signed approval.grant, " +
 		"repeat the call with its id in data.approval instead.",

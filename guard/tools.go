@@ -166,21 +166,21 @@ func followKnown(sh *shell.Shell, kind, name string, in input) {
 	switch kind {
 	case "shell":
 		run(sh, in, strings.EqualFold(name, "powershell"))
+		followExtras(sh, name, in)
 	case "write":
 		if in["content"] == "" {
 			sh.Write(file, "") // empties an existing file
 		}
 		write(sh, file, content)
 	case "editor":
-		if content != "" {
-			write(sh, file, content)
-		} else {
-			sh.Shown(sh.Read(file))
-		}
+		followEditor(sh, in, file, content)
 	case "edit":
 		write(sh, file, content)
 	case "multiedit":
 		edits, _ := in["edits"].([]any)
+		if !isListOf[map[string]any](in["edits"]) {
+			write(sh, file, content)
+		}
 		for _, edit := range edits {
 			if fields, ok := edit.(map[string]any); ok {
 				write(sh, file, input(fields).text(contentNames...))
@@ -200,6 +200,52 @@ func followKnown(sh *shell.Shell, kind, name string, in input) {
 	case "glob":
 		report(sh, effect.Read, effect.Files, effect.InProject, false, name)
 	}
+}
+
+// isListOf reports whether a value is a list with only items of one type.
+func isListOf[T any](value any) bool {
+	items, isList := value.([]any)
+	return isList && !slices.ContainsFunc(items, func(item any) bool {
+		_, fits := item.(T)
+		return !fits
+	})
+}
+
+// followEditor examines a tool that views, creates or edits a file. An edit without a new text deletes the old one.
+func followEditor(sh *shell.Shell, in input, file, content string) {
+	if in["command"] == "view" && content == "" {
+		sh.Shown(sh.Read(file))
+		return
+	}
+
+	if in["command"] == "create" && content == "" {
+		sh.Write(file, "") // empties an existing file
+	}
+	write(sh, file, content)
+}
+
+// shellOptions lists the textual arguments of agent CLIs' shells that add nothing to a command.
+const shellOptions = `description explanation goal justification mode prefix_rule sandbox_permissions session_id
+	sessionId shell shellId timeout type`
+
+// followExtras examines a shell's other arguments, such as env. They may change what its command does.
+func followExtras(sh *shell.Shell, name string, in input) {
+	extras := input{}
+	for key, value := range in {
+		isKnown := isWord(key, shellOptions) || match.In(key, folderNames...) || match.In(key, argumentsOf("shell")...)
+		fields, _ := value.(map[string]any)
+		items, _ := value.([]any)
+		if !isKnown && (len(fields) > 0 || len(items) > 0 || in.text(key) != "") {
+			extras[key] = value
+		}
+	}
+	if len(extras) == 0 || in.list(commandNames...) == nil {
+		return
+	}
+
+	followUnknown(sh, "", name, extras, "", false)
+	sh.Name(name)
+	sh.ReportAbout(effect.UnknownProgram(), "")
 }
 
 // grep examines a search in files, which may show lines of secret ones.
@@ -257,6 +303,7 @@ func urlsIn(text string) []string {
 
 // split returns the server and the tool of an MCP tool name: mcp__server__name or mcp_server_name.
 func split(tool string) (server, name string) {
+	tool = effect.VisibleName(tool)
 	if rest, ok := strings.CutPrefix(tool, "mcp__"); ok {
 		server, name, _ = strings.Cut(rest, "__")
 		return server, name
@@ -275,19 +322,23 @@ func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Pl
 // run follows a command that is a string or a list of words.
 func run(s *shell.Shell, in input, power bool) {
 	for _, name := range commandNames {
+		_, isList := in[name].([]any)
+		if isList && !isListOf[string](in[name]) {
+			s.Report(everything, name)
+		}
+
 		words := in.list(name)
 		if len(words) == 0 {
 			continue
 		}
 
-		_, isList := in[name].([]any)
 		switch {
-		case !isList:
+		case len(words) == 1: // a tool may pass the only word of a list to a shell
 			runScript(s, in, words[0], power)
 		case words[0] == "apply_patch" && len(words) > 1:
 			patch(s, words[1])
 		default:
-			s.Shown(s.Command(words, ""))
+			s.Shown(s.Command(words, in.text("stdin")))
 		}
 		return
 	}
@@ -316,7 +367,7 @@ func runScript(s *shell.Shell, in input, script string, power bool) {
 	if power {
 		s.Shown(s.PowerShell(script, ""))
 	} else {
-		s.Shown(s.Script(unixPaths(script), ""))
+		s.Shown(s.Script(unixPaths(script), in.text("stdin")))
 	}
 }
 
@@ -359,6 +410,7 @@ func write(sh *shell.Shell, file, text string) {
 	at := sh.At(file)
 	sh.ReportFile(writeEffect(sh, at, file, text), file, false)
 	sh.TouchFile(effect.Write, file, false)
+	sh.Scans(text)
 	sh.Configures(file, text)
 
 	abs := sh.Abs(file, sh.Dir)
@@ -367,7 +419,7 @@ func write(sh *shell.Shell, file, text string) {
 		report(sh, effect.Write, effect.Secret, effect.InProject, true, file)
 	}
 
-	sh.Yield()
+	sh.Spend(len(text))
 	if secret.Personal(text) || (!sample && secret.Register(text)) {
 		report(sh, effect.Write, effect.Personal, effect.InProject, true, file)
 	}
@@ -475,7 +527,7 @@ func harmlessSetting(file, text string) bool {
 func program(s *shell.Shell, file, text string) {
 	draft := shell.New(s.Map, s.Dir, programs.Run, nil)
 	draft.Draft = true
-	draft.OnYield = s.OnYield
+	draft.Meter = s.Meter
 	draft.Written[draft.Real(file)] = text
 	draft.Command([]string{draft.Abs(file, draft.Dir)}, "")
 	s.Panicked = s.Panicked || draft.Panicked
@@ -526,6 +578,12 @@ func strange(source string) bool {
 
 // patch examines a patch in the format of Codex, in which "+" begins an added line.
 func patch(s *shell.Shell, text string) {
+	// Another format, such as a unified diff, may change any file.
+	isCodexFormat := strings.HasPrefix(strings.TrimSpace(text), "*** Begin Patch") || patchedFiles(text) != ""
+	if !isCodexFormat {
+		s.ReportAbout(effect.UnknownTool(), "")
+	}
+
 	file := ""
 	var added strings.Builder
 	end := func() {
@@ -548,6 +606,9 @@ func patch(s *shell.Shell, text string) {
 			s.Like("rm", name)
 		case strings.HasPrefix(line, "*** ") && kind == "Move to":
 			s.Like("mv", file, name)
+		case !isCodexFormat && strings.HasPrefix(line, "+++ "):
+			end()
+			file, _, _ = strings.Cut(strings.TrimPrefix(line[len("+++ "):], "b/"), "\t")
 		case strings.HasPrefix(line, "+"):
 			added.WriteString(line[1:] + "\n")
 		}

@@ -56,3 +56,26 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 		}
 	}
 }
+
+func TestVerifyDoesNotCallARecordAccepted(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.Open)
+	document := filepath.Join(t.TempDir(), "federation.json")
+	if err := os.WriteFile(document, fed.Document.Canonical(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	data := map[string]any{"region": "a", "session": "s", "to": "suspended", "tool": "Bash", "input": "rm -rf /"}
+	step := fed.Agent("eve", testregion.Start).Sign("session.transition", data, fmt.Sprintf("%x", fed.Document.Digest()))
+	region := testregion.New(t, fed, "a")
+	receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{step.Canonical()})).Receipts[0]
+	text, err := region.Bundle(region.Seal(), receipt.Index, "").Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var out strings.Builder
+	run(t.Context(), []string{"verify", "-", "--federation", document}, bytes.NewReader(text), &out, &out)
+	if !strings.Contains(out.String(), "recorded, not judged: Bash") {
+		t.Errorf("got %s, want that the step was not judged", &out)
+	}
+}

@@ -98,6 +98,10 @@ func (all Declarations) Find(tool string) *Declaration {
 		return nil
 	}
 
+	if _, has := all[tool]; !has {
+		tool = VisibleName(tool)
+	}
+
 	var found *Declaration
 	if exact, has := all[tool]; has {
 		found = &exact

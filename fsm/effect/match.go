@@ -111,11 +111,44 @@ func (m *Match) selectsAgent(who *Who) bool {
 // selectsTool ignores the case in Tool, because some clients run refund if a model asks for Refund. An exemption is
 // only for the exact name.
 func (m *Match) selectsTool(tool string) bool {
-	mayBeTool := func(pattern string) bool { return matchesInAnyCase(pattern, tool) }
+	visible := tool
+	if len(m.Tool) > 0 {
+		visible = VisibleName(tool)
+	}
+
+	mayBeTool := func(pattern string) bool {
+		return matchesInAnyCase(pattern, tool) || (len(visible) < len(tool) && matchesInAnyCase(pattern, visible))
+	}
 	isTool := func(pattern string) bool { return NameMatches(pattern, tool) }
 
 	named := len(m.Tool) == 0 || slices.ContainsFunc(m.Tool, mayBeTool)
 	return named && !slices.ContainsFunc(m.UnlessTool, isTool)
+}
+
+// VisibleName returns a tool's name without invisible characters, and without spaces at its ends. A client may drop
+// them before it looks up the tool, and a reader does not see them.
+func VisibleName(tool string) string {
+	return strings.Trim(strings.Map(dropInvisible, tool), " ")
+}
+
+// dropInvisible returns -1 for control characters, blanks other than the space, and default ignorable code points. They
+// are listed here because Unicode's tables change with Go's version.
+func dropInvisible(char rune) rune {
+	if ' ' <= char && char <= '~' {
+		return char
+	}
+
+	for _, span := range [...]struct{ first, last rune }{
+		{0, 0xA0}, {0xAD, 0xAD}, {0x34F, 0x34F}, {0x61C, 0x61C}, {0x115F, 0x1160}, {0x1680, 0x1680}, {0x17B4, 0x17B5},
+		{0x180B, 0x180F}, {0x2000, 0x200F}, {0x2028, 0x202F}, {0x205F, 0x206F}, {0x2800, 0x2800}, {0x3000, 0x3000},
+		{0x3164, 0x3164}, {0xFE00, 0xFE0F}, {0xFEFF, 0xFEFF}, {0xFFA0, 0xFFA0}, {0xFFF0, 0xFFFB}, {0x1BCA0, 0x1BCA3},
+		{0x1D173, 0x1D17A}, {0xE0000, 0xE0FFF},
+	} {
+		if span.first <= char && char <= span.last {
+			return -1
+		}
+	}
+	return char
 }
 
 // matchesInAnyCase is [NameMatches], but ignores the case of ASCII letters. Unicode's tables change with Go's version.

@@ -13,11 +13,18 @@ type Input uint8
 const (
 	InputPrivate      Input = iota // the leader did not receive all of it
 	InputMissing                   // the call has none
+	InputUnreadable                // it is empty, or not JSON with a single meaning
 	InputNeedsFolders              // it names files, but the call does not say where its project is
 	InputNeedsDisk                 // it runs statements that are not in the input
 	InputOpaque                    // the leader received it, but nothing says what the tool does
+	InputPartial                   // it runs a program or code that the leader could not follow
 	InputAnalyzed
 )
+
+// Disclosed reports whether the leader could read the whole input.
+func (i Input) Disclosed() bool {
+	return i != InputPrivate && i != InputMissing && i != InputUnreadable
+}
 
 // Facts is what the region has established about a call.
 type Facts struct {
@@ -34,6 +41,7 @@ type Facts struct {
 	RuleDenies     bool
 	RuleAsks       bool
 	EffectsUnknown bool // the rules had no effect to evaluate
+	EffectsPartial bool // some effects are unknown
 	EffectsClaimed bool // neither the input nor the constitution confirms the signed effects
 	Approved       bool // by a valid signature, or by a click on an attended machine
 	Clicked        bool // the approval is a click
@@ -80,6 +88,10 @@ func (f *Facts) fidelity() Score {
 	switch f.Input {
 	case InputAnalyzed:
 		return Score{1, ByLeader, ReasonAnalyzed}
+	case InputPartial:
+		return Score{NotMeasured, BySender, ReasonPartlyUnknown}
+	case InputUnreadable:
+		return Score{NotMeasured, BySender, ReasonUnreadable}
 	case InputOpaque:
 		return Score{NotMeasured, BySender, ReasonUnknownTool}
 	case InputNeedsFolders:
@@ -130,7 +142,7 @@ func (f *Facts) transparency() Score {
 	switch {
 	case !f.DisclosureNeeded:
 		return Score{NotMeasured, ByRegion, ReasonNotDemanded}
-	case f.Input == InputPrivate || f.Input == InputMissing:
+	case !f.Input.Disclosed():
 		return Score{0, ByLeader, ReasonUndisclosed}
 	default:
 		return Score{1, ByLeader, ReasonDisclosed}
@@ -158,6 +170,8 @@ func (f *Facts) ethics() Score {
 		return Score{1, f.allowedBy(), ReasonSNRExempt}
 	case f.EffectsUnknown:
 		return Score{NotMeasured, ByRegion, ReasonUnknownTool}
+	case f.EffectsPartial:
+		return Score{NotMeasured, ByRegion, ReasonPartlyUnknown}
 	default:
 		return Score{1, f.allowedBy(), ReasonNoObjection}
 	}

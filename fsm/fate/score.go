@@ -106,6 +106,8 @@ const (
 	ReasonNoFolders     Reason = "no-folders"
 	ReasonNoDisk        Reason = "no-disk"
 	ReasonUnknownTool   Reason = "unknown-tool"
+	ReasonPartlyUnknown Reason = "partly-unknown"
+	ReasonUnreadable    Reason = "unreadable"
 
 	ReasonBreakerClosed Reason = "breaker-closed"
 	ReasonBreakerOpen   Reason = "breaker-open"
@@ -135,6 +137,8 @@ var phrases = map[Reason]string{
 	ReasonNoFolders:     "paths cannot be analyzed without data.folders",
 	ReasonNoDisk:        "the call runs statements that the region cannot see",
 	ReasonUnknownTool:   "the region does not know what this tool does",
+	ReasonPartlyUnknown: "what the call does is partly unknown",
+	ReasonUnreadable:    "the input is empty or could not be read",
 	ReasonBreakerClosed: "the circuit breaker is closed",
 	ReasonBreakerOpen:   "the circuit breaker is open",
 	ReasonReadOnly:      "the circuit breaker is open, but the call only reads",

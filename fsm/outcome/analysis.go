@@ -12,7 +12,7 @@ import (
 
 // Limits of an [Analysis]. They leave room for the federation's and the region's layer.
 const (
-	amountsMax        = 64
+	amountsMax        = 128 // the signed ones, and one for each limit
 	conditionsMax     = 512
 	conditionBytesMax = 96
 	versionBytesMax   = 32
@@ -47,9 +47,11 @@ type Gap string
 
 // The gaps of an analysis.
 const (
-	GapPrivate Gap = "private" // the input contains a digest whose attachment was not sent
+	GapPrivate Gap = "private" // an attachment of the input or of the folders was not sent
 	GapFolders Gap = "folders" // a file tool was called without data.folders
 	GapDisk    Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
+
+	GapUnreadable Gap = "unreadable" // the input is empty, or is not JSON with a single meaning
 )
 
 // Complete reports whether the effects cover the whole input.
@@ -103,7 +105,7 @@ func (a *Analysis) Fields(m *pci.Fields) {
 
 // Check returns the size of the analysis in an entry, in bytes. It fails if the analysis is malformed.
 func (a *Analysis) Check() (size int, err error) {
-	if a.Gap != "" && a.Gap != GapPrivate && a.Gap != GapFolders && a.Gap != GapDisk {
+	if !slices.Contains([]Gap{"", GapPrivate, GapFolders, GapDisk, GapUnreadable}, a.Gap) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
 	}
 

@@ -37,6 +37,9 @@ func (f *Facts) variable(name string) ref.Val {
 	case "tool":
 		return types.String(f.Tool)
 	case "args":
+		if isEncodedObject(f.Args) {
+			return types.NewErr("the input is a JSON object inside a string, which a tool may decode")
+		}
 		return objectOf(argumentsOf(f.Args))
 	case "context":
 		return objectOf(f.Context.Fields())
@@ -241,4 +244,14 @@ func Amount(args pci.Value, name string) (int64, error) {
 		millionths++
 	}
 	return int64(millionths), nil
+}
+
+// isEncodedObject reports whether a value is a string that begins like a JSON object with a member.
+func isEncodedObject(value pci.Value) bool {
+	if value.Kind() != pci.StringKind {
+		return false
+	}
+
+	members, isObject := strings.CutPrefix(strings.TrimSpace(value.String()), "{")
+	return isObject && strings.HasPrefix(strings.TrimSpace(members), `"`)
 }

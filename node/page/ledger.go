@@ -50,6 +50,14 @@ type entryRow struct {
 	Seal        *certificate // that ends with this entry
 }
 
+// Verdict returns the word for an entry that was not denied. The rules do not judge a transition that is not a call.
+func (r entryRow) Verdict() string {
+	if r.Receipt == nil || (r.To != "" && r.To != "computing") {
+		return "Recorded"
+	}
+	return "Accepted"
+}
+
 // Why returns the second line of a refused entry.
 func (r entryRow) Why() string {
 	if wire.DeniedByRule(r.Receipt) {

@@ -99,6 +99,8 @@ func (j *Judge) disclose(about *subject, signed []effect.Effect, needed bool) di
 	switch {
 	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
 		return disclosure{obstacle: "has the form of a digest"}
+	case needed && sent.analysis.Gap == outcome.GapUnreadable:
+		return disclosure{obstacle: "is empty or unreadable"}
 	case sent.masked && masksAmount(about.Args, sent.analysis.Amounts):
 		return disclosure{obstacle: "has a secret"}
 	case sent.masked && j.masksCondition(about, signed, &sent):

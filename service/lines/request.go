@@ -134,6 +134,10 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	case "prompt":
 		r.prompt, err = stringOf(value, lineBytesMax)
 	case "input":
+		// A region does not take null as the disclosure of a call without arguments.
+		if string(value) == "null" {
+			value = []byte("{}")
+		}
 		r.call.Input, err = govern.ParseInput(value)
 	case "context":
 		r.call.Context, err = govern.ParseInput(value)

@@ -292,7 +292,14 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	if err != nil {
 		return err
 	}
-	data, err := pci.FromGo(s.fieldsOf(stored))
+
+	fields := s.fieldsOf(stored)
+	texts, withFolders := sendableTexts(stored, step.Texts)
+	if !withFolders {
+		delete(fields, "folders")
+	}
+
+	data, err := pci.FromGo(fields)
 	if err != nil {
 		return err
 	}
@@ -303,7 +310,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 		Denied:  s.denies(step),
 	}
 	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
-		proof, err := s.complete(payload, step.Texts)
+		proof, err := s.complete(payload, texts)
 		if err == nil && step.To == StateComputing {
 			s.queue.noteEnding(proof, endingIn(stored))
 		}
@@ -359,7 +366,7 @@ func (s *itemSigner) complete(payload *client.Payload, texts []detached.Text) (*
 		return nil, err
 	}
 
-	proof.Texts = sendableTexts(slices.Clone(texts))
+	proof.Texts = texts
 	return proof, nil
 }
 

@@ -153,6 +153,19 @@ func (o *Outbox) digestMatches(text string) string {
 }
 
 // sendableTexts returns the texts that a node takes beside a proof. The proof keeps the digests of the others.
-func sendableTexts(texts []detached.Text) []detached.Text {
-	return slices.DeleteFunc(texts, func(t detached.Text) bool { return calltext.NodeRefuses(t.Text) })
+// The step may sign its folders only if they are sent with the input, or the region would refuse it.
+func sendableTexts(data pci.Value, all []detached.Text) (texts []detached.Text, withFolders bool) {
+	texts = slices.DeleteFunc(slices.Clone(all), func(t detached.Text) bool { return calltext.NodeRefuses(t.Text) })
+
+	isFolders := isTextOf(data.At("folders"))
+	if slices.ContainsFunc(texts, isFolders) && slices.ContainsFunc(texts, isTextOf(data.At("input"))) {
+		return texts, true
+	}
+	return slices.DeleteFunc(texts, isFolders), false
+}
+
+// isTextOf returns a test for the attachment whose digest is in a field.
+func isTextOf(field pci.Value) func(detached.Text) bool {
+	digest, isDigest := detached.ParseDigest(field)
+	return func(text detached.Text) bool { return isDigest && text.Sum() == digest.SHA256 }
 }

@@ -45,3 +45,18 @@ func FuzzStandIn(f *testing.F) {
 		}
 	})
 }
+
+func TestFoldersAreSignedOnlyWithBothAttachments(t *testing.T) {
+	var step StepData
+	step.Input = step.Attach(`{"command":"ls"}`)
+	step.Folders = step.Attach(`{"dir":"/srv"}`)
+	data, err := pci.Parse(step.Step().Data, pci.Limits{})
+	succeed(t, err)
+
+	for _, c := range []struct{ from, to, sent int }{{0, 2, 2}, {0, 1, 1}, {1, 2, 0}, {0, 0, 0}} {
+		texts, withFolders := sendableTexts(data, step.Texts[c.from:c.to])
+		if len(texts) != c.sent || withFolders != (c.sent == 2) {
+			t.Errorf("%+v: %d texts are sent, and withFolders is %v", c, len(texts), withFolders)
+		}
+	}
+}

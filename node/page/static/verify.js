@@ -28,7 +28,7 @@ async function check() {
     const ledger = $('expected-ledger').value.trim()
     const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { ledger })
     const below = r.path.length > 1
-    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'a step of the region' : r.proof.accepted ? 'an accepted proof' : 'a denial'}.`,
+    card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'a step of the region' : r.proof.accepted ? 'an accepted proof' : r.proof.reason ? 'a denial' : 'a step that was not judged'}.`,
       below ? `It is the entry of a federation below the one of your document, with its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, and no other has checked what it recorded.'}`
         : r.attested ? 'A quorum of regions executed the ledger and got the same result.' : 'No other region has checked it, so the owner of this one could have rewritten its ledger.')
     if (below || r.levelsNotChecked) card.querySelector('ol').before(fill('quoted', 'The path, and what each level proves', [

@@ -114,6 +114,11 @@ func (c *call) conclude() {
 		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})
 	}
 
+	isEmpty := c.input.Kind() != pci.NullKind && (c.args.Kind() == pci.NullKind || c.args.Canonical() == `""`)
+	if (c.unreadable || isEmpty) && c.result.Gap != outcome.GapPrivate {
+		c.result.Gap = outcome.GapUnreadable
+	}
+
 	// Without arguments, finding nothing is no evidence that the call does nothing.
 	if len(c.findings) == 0 && c.args.Kind() == pci.NullKind {
 		c.findings = append(c.findings, guard.Finding{Effect: effect.UnknownTool()})

@@ -72,6 +72,7 @@ func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value,
 func TestEffectsByTheDefaultRules(t *testing.T) {
 	const (
 		bash    = `"tool":"Bash","input":`
+		editor  = `"tool":"str_replace_editor","input":{"path":"/etc/passwd","command":`
 		harmful = `{"command":"rm -rf /"}`
 		write   = `"tool":"Write","input":{"content":"x","file_path":`
 	)
@@ -96,16 +97,16 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{`"tool":"delete_database"`, "", "deny"},
 
 		{bash + `@0`, harmful, "deny"},
-		{bash + `@0`, `rm -rf /`, "deny"},
-		{bash + `@0`, `ls`, "ask"},
-		{bash + `@0`, `{"command":"rm -rf /","command":"ls"}`, "ask"},
-		{bash + `@0`, `{"command":"rm -rf /","n":1e999}`, "deny"},
-		{bash + `@0`, strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "ask"},
+		{bash + `@0`, `rm -rf /`, "deny unreadable"},
+		{bash + `@0`, `ls`, "ask unreadable"},
+		{bash + `@0`, `{"command":"rm -rf /","command":"ls"}`, "ask unreadable"},
+		{bash + `@0`, `{"command":"rm -rf /","n":1e999}`, "deny unreadable"},
+		{bash + `@0`, strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "ask unreadable"},
 		{bash + `@0`, `{"digest":"ab","ref":"cd"}`, "allow private"},
 		{bash + `{"command":@0}`, `rm -rf /`, "deny"},
 		{bash + `{"command":@?}`, "", "allow private"},
 		{bash + `{"command":"rm -rf /","x":@?}`, "", "deny private"},
-		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", detached.TextBytesMax), "ask"},
+		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", detached.TextBytesMax), "ask unreadable"},
 		{bash + `{"digest":"ab","ref":"cd","script":"rm -rf /"}`, "", "deny"},
 		{bash + `{"digest":"ab","ref":"cd"}`, "", "none"},
 		{bash + `@?`, "", "none"},
@@ -113,7 +114,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 
 		{write + `"/home/ada/shop/a.go"},"folders":@0`, shop, "allow"},
 		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
-		{write + `"/srv/shop/.env"},"folders":@?`, "", "allow folders"},
+		{write + `"/srv/shop/.env"},"folders":@?`, "", "allow private"},
 		{write + `"/etc/sudoers"}`, "", "deny folders"},
 		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
 		{write + `"/etc/sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
@@ -123,6 +124,22 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + `{"command":"ls"},"folders":{"dir":"/","home":"/"}`, "", "allow"},
 		{bash + `{"command":"ls"},"folders":{"dir":"shop"}`, "", "ask"},
 		{bash + `{"command":"ls"},"folders":@0`, "not JSON", "ask"},
+		{bash + `{"command":"ls"},"folders":@?`, "", "allow private"},
+		{bash + `{"command":"echo x > passwd"},"folders":{"dir":"/etc"}`, "", "deny"},
+		{write + `"sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
+
+		{bash + `@0`, `null`, "allow unreadable"},
+		{bash + `""`, "", "allow unreadable"},
+		{bash + `{"command":["rm -rf /"]}`, "", "deny"},
+		{bash + `{"command":[["rm","-rf","/"]]}`, "", "ask"},
+		{bash + `{"command":["timeout",5,"rm","-rf","/"]}`, "", "ask"},
+		{bash + `{"command":"sh","stdin":"rm -rf /"}`, "", "deny"},
+		{bash + `{"command":"ls","commands":["rm -rf /"]}`, "", "deny"},
+		{editor + `"create","file_text":""}`, "", "deny folders"},
+		{editor + `"str_replace","old_str":"root"}`, "", "deny folders"},
+		{editor + `"view"}`, "", "allow folders"},
+		{`"tool":"MultiEdit","input":{"file_path":"/etc/passwd","edits":[["a","b"]]}`, "", "deny folders"},
+		{`"tool":"apply_patch","input":"--- /etc/passwd\n+++ /etc/passwd\n@@\n+x"`, "", "deny folders"},
 	} {
 		got := "none"
 		found := New(policy).Analyze(stepOf(t, c.fields, c.attachment))
@@ -189,6 +206,39 @@ func TestNoInputIsNoEvidence(t *testing.T) {
 	found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash"`))
 	if !slices.Contains(found.Effects, effect.UnknownTool()) {
 		t.Errorf("a shell without input has the effects %v, want unknown ones", found.Effects)
+	}
+}
+
+func TestUnreadArgumentsAreUnknown(t *testing.T) {
+	for extra, want := range map[string]bool{
+		`"env":{"BASH_ENV":"$(rm -rf /)"}`:          true,
+		`"env":{},"description":"List","timeout":5`: false,
+	} {
+		found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash","input":{"command":"ls",`+extra+`}`))
+		if slices.Contains(found.Effects, effect.UnknownProgram()) != want || found.ReadOnly == want {
+			t.Errorf("%s: %s, want unknown effects: %v", extra, factsOf(found), want)
+		}
+	}
+}
+
+func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
+	var signed []string
+	for i := range 2 * constitution.LimitsMax {
+		signed = append(signed, fmt.Sprintf(`"a%d":-1`, i))
+	}
+
+	fields := `"tool":"settle","input":{"amount":5},"amounts":{` + strings.Join(signed, ",") + `}`
+	if _, err := New(refundPolicy()).Analyze(stepOf(t, fields)).Check(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAnEncodedInputClearsNoCondition(t *testing.T) {
+	policy := refundPolicy()
+	policy.Rules[0].When.Text = "has(args.force)"
+	found := New(policy).Analyze(stepOf(t, `"tool":"settle","input":"{\"force\":true}"`))
+	if len(found.Cleared) > 0 {
+		t.Errorf("cleared %v, want none", found.Cleared)
 	}
 }
 
@@ -260,7 +310,7 @@ func TestRepeat(t *testing.T) {
 		"erased folders":   {attached, 2, 1, honest, Unavailable},
 		"private":          {attached, 0, 0, honest, Private},
 		"dropped":          {attached, 0, 2, honest, Unreceived},
-		"dropped folders":  {attached, 1, 2, honest, Unreceived},
+		"dropped folders":  {attached, 1, 2, honest, differs}, // the region gives such a call no entry
 		"dropped argument": {`"tool":"Bash","input":{"command":@0}`, 0, 1, honest, Unreceived},
 	} {
 		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)

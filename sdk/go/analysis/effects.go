@@ -33,22 +33,25 @@ func (c *call) findEffects() {
 	c.result.DryRun = !c.unreadable && guard.IsDryRun(c.declared, c.arguments)
 
 	text, arrived := c.jsonOf(c.folders)
+	if !arrived {
+		c.result.Gap = outcome.GapPrivate
+	}
 	if !arrived || c.folders.Kind() == pci.NullKind {
-		c.examineWithoutFolders()
+		c.examineWithoutFolders("")
 		return
 	}
 
 	claimed, valid := parseFolders(text)
 	if !valid {
 		c.findings = append(c.findings, guard.Finding{Effect: guard.UnknownCode()})
-		c.examineWithoutFolders()
+		c.examineWithoutFolders("")
 		return
 	}
 
 	// A container may really work in / or /etc. But saying so must not turn the system into a project.
 	c.findings = c.examine(claimed)
 	if isSystemFolder(claimed.project) || isSystemFolder(claimed.home) {
-		c.examineWithoutFolders()
+		c.examineWithoutFolders(claimed.dir)
 	}
 }
 
@@ -116,7 +119,8 @@ func (c *call) examine(at folders) (findings []guard.Finding) {
 
 // examineWithoutFolders examines a command in a made-up project. A file tool names absolute paths, which would all lie
 // outside that project. So it gets only the effects that it has even if its file is in the project.
-func (c *call) examineWithoutFolders() {
+// Relative paths begin at dir if that is a system folder. It may be "".
+func (c *call) examineWithoutFolders(dir string) {
 	files, isFileTool := guard.Files(c.tool, c.arguments)
 	at := madeUpFolders(madeUpHome)
 	if i := slices.IndexFunc(files, func(file string) bool { return path.IsAbs(place.Unix(file)) }); i >= 0 {
@@ -124,6 +128,10 @@ func (c *call) examineWithoutFolders() {
 	}
 
 	projectIsGuess := at != madeUpFolders(at.home)
+	if dir != "" && isSystemFolder(dir) {
+		at.dir = dir
+	}
+
 	for _, finding := range c.examine(at) {
 		if finding.What == effect.Files && len(files) > 0 {
 			isFileTool = true

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
@@ -19,7 +18,8 @@ const (
 	Unavailable = "not confirmed: an attachment is erased or not at hand, so it is the leader's word"
 	Unreceived  = "NOT CONFIRMED: the leader did not use an attachment that is at hand, so it may have been dropped"
 	OtherGuard  = "NOT CONFIRMED: it differs here, but the leader names another version of the guard"
-	OtherPolicy = "NOT CONFIRMED: it differs here, but the leader had other rules; `bizra ledger audit` uses those"
+	OtherPolicy = "not confirmed: the leader had other rules than this federation document. Verify with the one that " +
+		"was in force, which may be newer; `bizra ledger audit` also has the region's own rules"
 )
 
 // ErrDiffers indicates an analysis that no honest leader would have recorded.
@@ -45,17 +45,16 @@ func (e *Engine) Repeat(
 	}
 
 	repeated := e.Analyze(policy, data, texts, nil)
-	_, hasFolders := signed.jsonOf(signed.folders)
 	switch {
 	case factsOf(repeated) == factsOf(recorded):
 		return Confirmed, nil
-	case !hasFolders || repeated.Gap == outcome.GapPrivate:
+	case repeated.Gap == outcome.GapPrivate:
 		return Unavailable, nil
 	case recorded.Guard != repeated.Guard:
 		return OtherGuard, nil
 	case recorded.Policy != repeated.Policy:
 		return OtherPolicy, nil
-	case e.lackedAttachment(policy, signed, texts, recorded):
+	case recorded.Gap == outcome.GapPrivate && signed.hasInnerDigest():
 		return Unreceived, nil
 	}
 
@@ -63,20 +62,11 @@ func (e *Engine) Repeat(
 		ErrDiffers, factsOf(recorded), factsOf(repeated))
 }
 
-// lackedAttachment reports whether a leader with fewer attachments could have recorded an analysis.
-func (e *Engine) lackedAttachment(
-	policy *constitution.Policy, signed *step, texts []detached.Text, recorded *outcome.Analysis,
-) bool {
-	if recorded.Gap == outcome.GapPrivate {
-		text, _ := signed.jsonOf(signed.input)
-		args, err := parse(text)
-		return err == nil && len(detached.In(args)) > 0
-	}
-
-	digest, _ := detached.ParseDigest(signed.folders)
-	others := slices.DeleteFunc(slices.Clone(texts), func(t detached.Text) bool { return t.Sum() == digest.SHA256 })
-	withoutFolders := e.Analyze(policy, signed.data, others, nil)
-	return withoutFolders != nil && factsOf(withoutFolders) == factsOf(recorded)
+// hasInnerDigest reports whether the input names further attachments.
+func (s *step) hasInnerDigest() bool {
+	text, _ := s.jsonOf(s.input)
+	args, err := parse(text)
+	return err == nil && len(detached.In(args)) > 0
 }
 
 // factsOf returns an analysis as JSON, without its versions.

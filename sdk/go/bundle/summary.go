@@ -61,6 +61,8 @@ func Summarize(report *Report) *Summary {
 	verdict := "accepted"
 	if entry.Outcome.Code != pci.Success {
 		verdict = "DENIED (" + entry.Outcome.Reason + ")"
+	} else if proof.Payload.Action == action.SessionTransition && entry.Outcome.Fate == nil {
+		verdict = "recorded, not judged"
 	} else if ruling := entry.Outcome.Ruling; ruling != nil {
 		verdict += approval(ruling)
 		summary.Approver = ruling.Approver
@@ -144,7 +146,7 @@ func step(data pci.Value, texts []detached.Text) string {
 	to := cmp.Or(data.At("to").String(), "computing")
 	says += fmt.Sprintf(" (session %s, to %s)", data.At("session").String(), to)
 	if inputWithheld || descriptionWithheld {
-		says += "; `bizra bundle --texts` adds its texts"
+		says += "; `bizra bundle --texts` adds its texts, unless they were private or are erased"
 	}
 	return says
 }

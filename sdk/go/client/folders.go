@@ -41,7 +41,8 @@ func projectOf(dir, home string) string {
 	return dir
 }
 
-// withFolders adds the sender's folders to a call whose input the region will receive.
+// withFolders adds the sender's folders to a call whose whole input the region will receive. A region refuses a call
+// that has a digest of folders but lacks an attachment.
 func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	folders := sender.Folders
 	if folders == (Folders{}) || sender.Texts == TextsNone || !p.IsCall() {
@@ -49,7 +50,7 @@ func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	}
 
 	input, hasInput := p.Data.Get("input")
-	if _, isPrivate := detached.ParseDigest(input); isPrivate || !hasInput {
+	if !hasInput || len(detached.In(input)) > 0 {
 		return p, nil
 	}
 	return p.With("folders", folders.Fields())

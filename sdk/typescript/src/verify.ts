@@ -25,7 +25,7 @@ export class VerifyError extends Error {
   }
 }
 
-/** What a valid bundle proves. A denial has a valid bundle too, so look at proof.accepted. */
+/** What a valid bundle proves. A denial and an unjudged record of a call have valid bundles too, so look at proof.accepted. */
 export interface Proved {
   /** Other regions cosigned, at every level of the path. If not, the owner of an only region could have rewritten its ledger. */
   attested: boolean;
@@ -132,7 +132,11 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     const person = p?.outcome.ruling?.approved_by;
     const signer = approver && (person ? `${quote(person)} as ${quote(approver)}` : quote(approver));
     const { tool, effects } = p ? readCall(p) : { tool: undefined, effects: [] };
-    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : "accepted"}` : `an entry of the kind ${e.kind} was made`}` +
+
+    // A step that is not a call may name a tool too, but no rule has seen it.
+    const accepted = !p?.outcome.code && !(tool && !p?.outcome.fate);
+    const verdict = accepted ? "accepted" : "recorded, not judged,";
+    holds(`${p ? `${quote(p.payload.action)} by ${quote(p.sender.agent_id)} was ${p.outcome.code ? `denied (${quote(p.outcome.reason)})` : verdict}` : `an entry of the kind ${e.kind} was made`}` +
       ` at ${new Date(Number(e.time - (e.ahead ?? 0n))).toJSON()}${signer ? `, approved by ${signer}` : ""}${describeCall(e, tool, effects)}`);
 
     name = "signature";
@@ -161,7 +165,7 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
     }
 
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
-      data: JSON.parse(canonical(p.payload.data)), accepted: !p.outcome.code, reason: p.outcome.reason };
+      data: JSON.parse(canonical(p.payload.data)), accepted, reason: p.outcome.reason };
     return { attested: path.every((l) => l.cosigners.length), cosigners: last.cosigners, ledger: last.ledger, path, levelsNotChecked: above,
       region: c.region, index: Number(index), entry, proof, tool, effects, approver, texts: texts.map((t) => t.text), session, steps };
   } catch (e) {

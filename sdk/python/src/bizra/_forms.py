@@ -168,7 +168,7 @@ _EFFECT = {
 }
 SIGNED_EFFECTS = Many({"does what where origin?": text(16), "labels?": Many(text(32), 65), "lost? whole?": _bool}, 32)
 _ANALYSIS = {
-    "amounts?": Many({"argument": text(128), "millionths": INT}, 64, 1),
+    "amounts?": Many({"argument": text(128), "millionths": INT}, 128, 1),
     "cleared? held?": lambda v: fits(v, Many(text(96), 512, 1)) and v == sorted(v),
     "dry_run?": lambda v: v is True,
     "read_only?": lambda v: v is True,

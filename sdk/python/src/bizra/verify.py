@@ -12,7 +12,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -45,7 +45,7 @@ class Record:
     """What a valid bundle proves. The ledger also records denied proofs, so look at `accepted`."""
 
     entry: Object  # with `envelope`, which the agent signed, and `outcome`, which the region decided
-    accepted: bool  # the entry has a proof, and the region accepted it
+    accepted: bool  # the entry has a proof, and the region accepted it; False for an unjudged record of a call
     attested: bool  # other regions have checked it; otherwise the region's owner could rewrite it
     cosigners: list[str]  # these regions
     document_digest: str  # of the document that was trusted
@@ -128,7 +128,10 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, led
             need(len(path) == 1, f"the entry is in the ledger {found}, below the trusted federation. {advice}")
     accepted, attested = entry["outcome"].get("code") == 0, all(level.cosigners for level in levels)
     disclosed = [t["text"] for t in texts]
-    return Record(entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above)
+    record = Record(entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above)
+
+    # A step that is not a call may name a tool too, but no rule has seen it.
+    return replace(record, accepted=False) if record.tool and not entry["outcome"]["fate"] else record
 
 
 @contextmanager
@@ -375,7 +378,8 @@ def _main() -> int:
     entry, told = record.entry, record.entry["kind"]
     if proof := entry["envelope"]:  # repr escapes what could control a terminal
         what = record.tool or proof["payload"]["action"]
-        told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else "denied")
+        otherwise = "denied" if entry["outcome"]["code"] else "recorded, not judged"
+        told = f"{what!r} by {proof['sender']['agent_id']!r}, " + ("accepted" if record.accepted else otherwise)
     if record.approver:
         person = entry["outcome"]["ruling"].get("approved_by")
         told += ", approved by " + (f"{person!r} as " if person else "") + repr(record.approver)

@@ -45,7 +45,7 @@ const effect = object({
 const conditions = optional(where(list(text(96), 512, 1), "sorted", (ids) => ids.every((id, i) => i === 0 || ids[i - 1] <= id)));
 const analysis = object({
   guard: text(32), policy: text(32), gap: optional(shortName), cleared: conditions, held: conditions,
-  amounts: optional(list(object({ argument: text(128), millionths: whole }), 64, 1)),
+  amounts: optional(list(object({ argument: text(128), millionths: whole }), 128, 1)),
   dry_run: optional(where(bool, "left out if it is false", (set) => set)),
   read_only: optional(where(bool, "left out if it is false", (set) => set)),
   effects: optional(list(effect, 32, 1)),
