@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // Call is a tool call as an agent reports it.
@@ -44,16 +45,59 @@ type Call struct {
 	// FalseAlarm is asked about each literal value that would count as a secret. If it reports true, the value counts
 	// as ordinary text. It may be nil.
 	FalseAlarm func(secret.Credential) bool
+
+	meter *work.Meter
 }
 
-// Budget limits the work for all readings of a call together, in bytes of text. A reading that has begun is finished,
-// and those that find nothing left count as unknown code.
+// Budget limits the work for all readings of a call together, in bytes of text. Readings that find nothing left count
+// as unknown code. One that has begun is stopped only by the [work.Meter], which all calls with this budget share.
 type Budget struct {
 	Left       int
 	PerReading int // is charged beside the work of the shell
+
+	meter *work.Meter
 }
 
-func (b *Budget) isSpent() bool { return b != nil && b.Left <= 0 }
+// Limits of the [work.Meter] for one call.
+const (
+	workMax     = 8 << 20
+	diskWorkMax = 32 << 20 // with the scripts of the project
+	workPerByte = 32       // is added without a [Budget], where an input may have any size
+)
+
+func (g *Guard) meterFor(call Call) *work.Meter {
+	limit := workMax
+	if g.readFiles {
+		limit = diskWorkMax
+	}
+	if call.Budget == nil {
+		return work.NewMeter(limit+workPerByte*textBytes(call.Input), g.yield)
+	}
+
+	if call.Budget.meter == nil {
+		call.Budget.meter = work.NewMeter(limit, g.yield)
+	}
+	return call.Budget.meter
+}
+
+// textBytes returns the size of all strings in a value.
+func textBytes(value any) (size int) {
+	switch value := value.(type) {
+	case string:
+		return len(value)
+	case []any:
+		for _, element := range value {
+			size += textBytes(element)
+		}
+	case map[string]any:
+		for _, field := range value {
+			size += textBytes(field)
+		}
+	}
+	return size
+}
+
+func (b *Budget) isSpent() bool { return b != nil && (b.Left <= 0 || b.meter.IsSpent()) }
 
 func (b *Budget) charge(s *shell.Shell) {
 	if b != nil {
@@ -127,6 +171,8 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 		call.Project = call.Dir
 	}
 
+	call.meter = g.meterFor(call)
+
 	var all []shell.Finding
 	var matcher *label.Matcher
 	inputs, complete := readings(call.Tool, call.Input)
@@ -155,6 +201,10 @@ func (g *Guard) Examine(call Call) (found []Finding) {
 				all = append(all, labeled(cautious, matcher)...)
 			}
 		}
+	}
+
+	if call.meter.IsSpent() {
+		all = append(all, shell.Finding{Effect: everything, Part: call.Tool})
 	}
 
 	found = addDeclared(call, g.distinct(all), matcher)
@@ -221,15 +271,18 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 	s.Cautious = cautious
 	s.Granted = call.Granted
 	s.Visit = g.visit
-	s.OnYield = g.yield
+	s.Meter = call.meter
 	s.Started = g.started
 	s.FalseAlarm = call.FalseAlarm
-	s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
-	if call.Declared != nil {
-		s.Isolate(func() { followDeclared(s, call) })
-	}
+	s.Limit(func() {
+		s.Isolate(func() { follow(s, call.Tool, call.Input, call.Declared) })
+		if call.Declared != nil {
+			s.Isolate(func() { followDeclared(s, call) })
+		}
 
-	s.Exit()
+		s.Exit()
+	})
+
 	call.Budget.charge(s)
 	traceAddresses(s)
 	if s.Panicked {

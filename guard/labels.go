@@ -13,7 +13,7 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	findings := s.Findings
 	reported := map[effect.Effect]effect.Labels{}
 	for i := range findings {
-		s.Yield()
+		s.Spend(0)
 		f := &findings[i]
 		f.Labels = labelsOf(f, matcher)
 
@@ -22,7 +22,7 @@ func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
 	}
 
 	for _, touch := range s.Touches {
-		s.Yield()
+		s.Spend(0)
 		labels := labelsOf(&touch, matcher)
 		if labels == "" {
 			continue

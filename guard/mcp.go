@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 	"github.com/bizra/bizra/guard/sql"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // tool is a call of a tool that the guard does not know. The guard examines its arguments, and the verb and the noun in
@@ -66,7 +67,7 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 	defer t.touchHosts(len(s.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
-		s.Yield()
+		s.Spend(len(key) + work.ItemCost*len(t.words))
 		t.argument(key)
 	}
 
@@ -83,7 +84,7 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 		t.operation()
 	}
 
-	s.Yield()
+	s.Scans(t.raw)
 	t.outward()
 	t.sendsAccounts(declared)
 }
@@ -131,12 +132,12 @@ func (t *tool) argument(key string) {
 	switch {
 	case t.takesSQL(kind) && !t.isQuestion(values):
 		t.followed = true
-		eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
-		eachAndAll(values, "\n", t.possibleCode)
+		t.eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
+		t.eachAndAll(values, "\n", t.possibleCode)
 	case kind == "argv" || kind == "args" || kind == "arguments":
 		t.commandWords(key, values)
 	case kind == "script" && t.nameHas("evaluate"):
-		eachAndAll(values, "\n", t.program)
+		t.eachAndAll(values, "\n", t.program)
 	case kind == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
 		// The tool may type this line into a terminal.
 		t.Shown(t.Script(values[0], ""))
@@ -144,14 +145,14 @@ func (t *tool) argument(key string) {
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
 	case t.takesCommand(kind):
-		eachAndAll(values, "\n", t.command)
-		eachAndAll(values, "\n", t.possibleCode)
+		t.eachAndAll(values, "\n", t.command)
+		t.eachAndAll(values, "\n", t.possibleCode)
 	case kind == "url":
 		for _, address := range values {
 			t.request(address)
 		}
 	case isWord(kind, codeKeys) && !strings.HasPrefix(values[0], "/"):
-		eachAndAll(values, "\n", t.program)
+		t.eachAndAll(values, "\n", t.program)
 		t.resembles(key, values)
 	case isWord(kind, pathKeys):
 		t.path(values)
@@ -239,8 +240,8 @@ func (t *tool) isQuestion(values []string) bool {
 }
 
 // eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
-func eachAndAll(values []string, separator string, examine func(string)) {
-	examine(strings.Join(values, separator))
+func (t *tool) eachAndAll(values []string, separator string, examine func(string)) {
+	examine(t.Join(values, separator))
 	if len(values) > 1 {
 		for _, v := range values {
 			examine(v)
@@ -306,6 +307,8 @@ var codeStart = sync.OnceValue(func() *regexp.Regexp {
 
 // possibleCode examines a value that looks like a program, whatever its argument is called.
 func (t *tool) possibleCode(text string) {
+	t.Spend(len(text))
+
 	if fenced, found := strings.CutPrefix(text, "```"); found {
 		_, text, _ = strings.Cut(fenced, "\n")
 	}
@@ -330,6 +333,8 @@ func (t *tool) searches() bool {
 
 // statements examines a text as if the client of a database got it.
 func (t *tool) statements(client, text string) {
+	t.Spend(len(t.text))
+
 	t.Shown(t.Like(client, t.server+" "+t.name, "-c", text))
 }
 
@@ -358,6 +363,8 @@ func (t *tool) cli() string {
 
 // command examines an argument that the tool runs.
 func (t *tool) command(text string) {
+	t.Spend(len(t.text))
+
 	// The command may be one for a database.
 	start, _, _ := strings.Cut(text, ";")
 	if changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) {
@@ -386,6 +393,8 @@ func (t *tool) command(text string) {
 
 // request examines an address that a tool opens, or a request that it sends.
 func (t *tool) request(address string) {
+	t.Spend(len(t.raw))
+
 	words := []string{"curl", address}
 	if method := t.in.text("method", "http_method"); method != "" {
 		words = append(words, "-X", method)
@@ -509,6 +518,7 @@ func (t *tool) touchFiles(key string, does effect.Verb) {
 	}
 
 	for _, name := range t.in.list(key) {
+		t.Spend(len(key))
 		switch {
 		case match.Any(words, "path", "paths", "file", "files", "filename", "filepath", "destination", "dest"):
 			t.TouchFile(does, name, false)

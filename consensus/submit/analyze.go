@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
@@ -20,12 +22,12 @@ import (
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
 	Applies(data pci.Value, texts []detached.Text) bool
-	// Analyze returns that analysis. It must call yield often.
+	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
 	Analyze(policy *constitution.Policy, data pci.Value, texts []detached.Text, yield func()) *outcome.Analysis
 }
 
 const (
-	// analysisTimeMax is how long after its verification a submission may still start an analysis.
+	// analysisTimeMax is how long after its verification a submission may be analyzed.
 	analysisTimeMax = 5 * time.Second
 	// reanalysesMax limits how often the leader analyzes a call again because the rules or the agents have changed.
 	reanalysesMax = 2
@@ -114,7 +116,12 @@ func (q *Queue) queueForAnalysis(sub *submission) {
 
 	q.wg.Go(func() {
 		slow := time.AfterFunc(sharedWaitMax, sub.part.markSlow)
-		finished := q.analyze(sub, held.after)
+
+		// The analysis has a goroutine of its own, because it may end that.
+		var finished bool
+		var running sync.WaitGroup
+		running.Go(func() { finished = q.analyze(sub, held.after) })
+		running.Wait()
 		slow.Stop()
 
 		q.mu.Lock()
@@ -141,6 +148,7 @@ func (q *Queue) refuseAnalysis(sub *submission, cause error) {
 }
 
 // analyze runs a submission's tasks after some other submissions. It stops early if the time is up or nobody waits.
+// If a task is running then, it ends the goroutine.
 func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 	deadline := time.Now().Add(analysisTimeMax)
 	for _, earlier := range after {
@@ -154,6 +162,15 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 			current.end()
 		}
 	}()
+
+	isOver := func() bool { return time.Now().After(deadline) || q.isAbandoned(sub) }
+
+	// The analyzer would recover from a panic, and return a result that no auditor could repeat.
+	yield := func() {
+		if current.yield() && isOver() {
+			runtime.Goexit()
+		}
+	}
 
 	for i := range sub.tasks {
 		next := &sub.tasks[i]
@@ -169,10 +186,10 @@ func (q *Queue) analyze(sub *submission, after []*hold) (finished bool) {
 			current.yield()
 		}
 
-		if time.Now().After(deadline) || q.isAbandoned(sub) {
+		if isOver() {
 			return false
 		}
-		next.accept(q.cfg.Analyzer.Analyze(next.policy, sub.envelopes[i].Payload.Data, sub.texts[i], current.yield))
+		next.accept(q.cfg.Analyzer.Analyze(next.policy, sub.envelopes[i].Payload.Data, sub.texts[i], yield))
 	}
 	return true
 }

@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -48,7 +49,12 @@ func (a *fakeAnalyzer) Analyze(policy *constitution.Policy, data pci.Value, _ []
 		}
 		<-time.After(workStep)
 		a.running.Add(-1)
-		yield()
+
+		// The guard recovers from panics too.
+		func() {
+			defer func() { _ = recover() }()
+			yield()
+		}()
 	}
 
 	result := &outcome.Analysis{Guard: "fake", Policy: policy.ID}
@@ -221,6 +227,39 @@ func TestFullBacklogRefusesOnlyItsAccount(t *testing.T) {
 				full.Load(), slow.Load(), proposed, requests)
 		}
 	})
+}
+
+func TestARunningAnalysisIsStopped(t *testing.T) {
+	for name, tc := range map[string]struct {
+		node     int
+		patience time.Duration
+		want     error
+	}{
+		"too slow":            {0, time.Minute, region.ErrOverloaded},
+		"too slow, forwarded": {1, time.Minute, region.ErrOverloaded},
+		"abandoned":           {0, time.Second, region.ErrNotCommitted},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, analyzer := onTwoCores(t)
+				ctx, cancel := context.WithTimeout(t.Context(), tc.patience)
+				defer cancel()
+
+				_, err := c.queues[tc.node].Submit(ctx, c.chain("eve", 1, int(2*analysisTimeMax/workStep)))
+				if !errors.Is(err, tc.want) {
+					t.Errorf("got %v, want %v", err, tc.want)
+				}
+
+				<-time.After(2 * timeSlice)
+				synctest.Wait()
+				if analyzer.running.Load() != 0 || analyzer.calls.Load() != 1 || len(c.regions[0].calls()) != 0 {
+					t.Errorf("%d of %d analyses still run, with %d proposals; want 0 of 1, with none",
+						analyzer.running.Load(), analyzer.calls.Load(), len(c.regions[0].calls()))
+				}
+				timeToCommit(t, c.queues[tc.node], c.chain("ada", 1, 1))
+			})
+		})
+	}
 }
 
 func TestReplaysDoNotDelayTheirSigner(t *testing.T) {

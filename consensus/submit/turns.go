@@ -71,9 +71,9 @@ func (t *turn) await() {
 }
 
 // yield pauses the analysis if its time slice is over and somebody else is due.
-func (t *turn) yield() {
+func (t *turn) yield() (sliceEnded bool) {
 	if time.Since(t.since) < timeSlice {
-		return
+		return false
 	}
 
 	t.of.mu.Lock()
@@ -84,6 +84,7 @@ func (t *turn) yield() {
 	t.of.mu.Unlock()
 
 	t.await()
+	return true
 }
 
 func (t *turn) end() {

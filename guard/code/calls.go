@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // callList maps functions and methods to actions, by the last part of their names. Each line begins with an action:
@@ -405,7 +406,7 @@ func (p *program) all(args []value) string {
 // joinPath follows a call that joins its arguments to a path, or the elements of a list to a string.
 func (p *program) joinPath(function string, v value, args []value) value {
 	if function == "join" && v.file != "" && len(args) == 1 && args[0].isList { // ",".join(list)
-		return value{text: strings.Join(texts(args[0].list), v.text)}
+		return value{text: p.meter.Join(texts(args[0].list), v.text)}
 	}
 
 	parts := texts(args)
@@ -413,7 +414,7 @@ func (p *program) joinPath(function string, v value, args []value) value {
 		parts = append([]string{v.file}, parts...)
 	}
 
-	joined := strings.Join(parts, "/")
+	joined := p.meter.Join(parts, "/")
 	if len(parts) > 1 && !mark.Has(joined) {
 		joined = path.Join(parts...)
 	}
@@ -571,6 +572,7 @@ func (p *program) send(name string, args []value) {
 	var pick func(list []value)
 	pick = func(list []value) {
 		for _, a := range list {
+			p.meter.Spend(work.ItemCost) // a list may contain another one many times
 			switch {
 			case match.In(a.key, "headers", "auth", "cookies", "method", "Authorization"):
 			case a.key == "" && a.isList:

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // Host receives the actions of a program.
@@ -27,8 +28,6 @@ type Host interface {
 	Code(text string)  // runs text as a program of the same language
 	// Unfamiliar is called for functions that Follow does not know.
 	Unfamiliar(function string, args []string)
-	// Yield is called between small units of work.
-	Yield()
 }
 
 type value struct {
@@ -41,6 +40,7 @@ type value struct {
 
 type program struct {
 	Host
+	meter  *work.Meter
 	lang   string
 	tokens []token
 	at     int
@@ -84,11 +84,12 @@ func Language(name string) string {
 }
 
 // Follow goes through a program and passes its actions to the host. If the program is too long, it also reports
-// unreadable code.
-func Follow(source, lang string, h Host) {
+// unreadable code. The meter may be nil.
+func Follow(source, lang string, h Host, meter *work.Meter) {
 	left := textMax
 	p := program{
 		Host:   h,
+		meter:  meter,
 		lang:   lang,
 		tokens: scan(source, lang),
 		vars:   map[string]value{},
@@ -105,6 +106,7 @@ func Follow(source, lang string, h Host) {
 
 // spend counts text that the program produces and reports whether the limit allows it.
 func (p *program) spend(size int) bool {
+	p.meter.Spend(size)
 	*p.left -= size
 	return *p.left >= 0
 }
@@ -127,6 +129,7 @@ func (p *program) inner(source string) value {
 
 	q := program{
 		Host:   p.Host,
+		meter:  p.meter,
 		lang:   p.lang,
 		tokens: scan(source, p.lang),
 		vars:   p.vars,
@@ -383,7 +386,7 @@ func (p *program) elements(closing string) []value {
 
 // operand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
 func (p *program) operand() value {
-	p.Yield()
+	p.meter.Spend(0)
 
 	t := p.peek(0)
 	p.at++
@@ -450,6 +453,8 @@ func (p *program) operand() value {
 // postfix follows members, indexes and calls after a value. Its name grows with them, as in "a.b().c[]".
 func (p *program) postfix(name string, result value) value {
 	for p.at < len(p.tokens) {
+		p.meter.Spend(len(name) + max(len(result.text), len(result.file)) + len(result.list) + len(p.emptied))
+
 		t := p.peek(0)
 		next := p.peek(1)
 		switch {

@@ -73,7 +73,7 @@ func TestFollow(t *testing.T) {
 		{"perl", "system('ls', '-l')", "run ls -l"},
 	} {
 		var r recorder
-		code.Follow(c.program, c.lang, &r)
+		code.Follow(c.program, c.lang, &r, nil)
 		if got := strings.Join(r.lines, "|"); got != c.want {
 			t.Errorf("%s:\n%s\ngot  %q\nwant %q", c.lang, c.program, got, c.want)
 		}
@@ -85,8 +85,6 @@ func FuzzFollow(f *testing.F) {
 	f.Add("const a = `${b}` ?? /c/ ? {d: [1]} : (e => e())", "js")
 	f.Add("puts \"#{a}\" if b\n`c`", "ruby")
 	f.Fuzz(func(_ *testing.T, program, lang string) {
-		code.Follow(program, lang, &recorder{})
+		code.Follow(program, lang, &recorder{}, nil)
 	})
 }
-
-func (r *recorder) Yield() {}

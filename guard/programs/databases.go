@@ -13,6 +13,8 @@ import (
 
 // examineSQL examines SQL statements. where is the place of the database.
 func examineSQL(sh *shell.Shell, text string, where effect.Place) {
+	sh.Scans(text)
+
 	changes := sql.Changes(mark.Readable(text))
 	mayChange, creates := sql.Writes(mark.Readable(text))
 	if changes || mayChange {
@@ -216,23 +218,23 @@ func client(sh *shell.Shell, args []string, in string) string {
 
 // statementsOf returns the statements that a database client gets from options, files and its input.
 func statementsOf(sh *shell.Shell, args []string, in string) string {
-	text := in
+	texts := []string{in}
 	for i, arg := range args {
 		if i+1 < len(args) && match.In(arg, statementOptions...) {
-			text += ";" + args[i+1]
+			texts = append(texts, args[i+1])
 		}
 		if (arg == "-f" || arg == "--file" || arg == "--path") && i+1 < len(args) {
-			text += ";" + sh.Written[sh.Real(args[i+1])]
+			texts = append(texts, sh.Written[sh.Real(args[i+1])])
 		}
 		if key, value, ok := strings.Cut(arg, "="); ok && match.In(key, statementOptions...) {
-			text += ";" + value
+			texts = append(texts, value)
 		}
 		if i > 0 && len(arg) > 3 && strings.Contains(arg, " ") && !match.In(args[i-1], statementOptions...) {
-			text += ";" + strings.TrimPrefix(strings.TrimPrefix(arg, "-e"), "-c")
+			texts = append(texts, strings.TrimPrefix(strings.TrimPrefix(arg, "-e"), "-c"))
 		}
 	}
 
-	return text
+	return sh.Join(texts, ";")
 }
 
 // reportBulkLoss reports the loss of all data without an SQL statement, and follows shell commands that a database

@@ -85,6 +85,7 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 
 	// Files that the call has moved into the folder are deleted with it: mv a/* a/old && rm -r a.
 	isInside := func(moved string) bool { return place.Under(moved, file) }
+	sh.SpendOn(sh.Moved...)
 	if tree && slices.ContainsFunc(sh.Moved, isInside) {
 		loss.Whole = true
 	}
@@ -189,6 +190,7 @@ func isTransient(rel string) bool {
 func callMakesFolders(sh *shell.Shell) bool {
 	found, known := sh.Past["makes folders"]
 	if !known {
+		sh.Scans(sh.Said)
 		found = match.Any(act.Words(sh.Said), makers...)
 		sh.Past["makes folders"] = found
 	}
@@ -347,6 +349,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 		ops = ops[:len(ops)-1]
 	}
 
+	keepsTarget := has(args, "-s|--symbolic") && !has(args, "-r|--relative")
 	for _, target := range ops {
 		touchCopy(sh, target, folder)
 		name := folder
@@ -366,7 +369,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 		}
 
 		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
-		if isRelative && has(args, "-s|--symbolic") && !has(args, "-r|--relative") { // to the folder of the link
+		if isRelative && keepsTarget { // to the folder of the link
 			target = path.Dir(name) + "/" + target
 		}
 		sh.Link(name, target)

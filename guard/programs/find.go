@@ -20,13 +20,16 @@ func list(sh *shell.Shell, args []string, _ string) string {
 		ops = []string{""}
 	}
 
+	filter := option(args, "-Include") + option(args, "-Filter")
+	onlyFolders := has(args, "-d")
+
 	var out strings.Builder
 	for _, dir := range ops {
 		switch {
 		case strings.EqualFold(strings.TrimRight(dir, "/*"), "env:"):
 			out.WriteString(mark.Environment())
 		case args[0] == "Get-ChildItem":
-			names := option(args, "-Include") + option(args, "-Filter")
+			names := filter
 			// In a search of a whole disk, the name says little.
 			at := sh.At(dir)
 			searchesDisk := at.Whole && at.Where != effect.InProject
@@ -34,9 +37,10 @@ func list(sh *shell.Shell, args []string, _ string) string {
 				names = "*"
 			}
 			for name := range strings.SplitSeq(names, ",") {
+				sh.Spend(len(name))
 				out.WriteString(sh.Abs(dir, sh.Dir) + "/" + name + "\n")
 			}
-		case has(args, "-d") || strings.Contains(dir, "*"):
+		case onlyFolders || strings.Contains(dir, "*"):
 			out.WriteString(dir + "\n")
 		default:
 			out.WriteString("*\n")
@@ -75,6 +79,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 		alternatives = alternatives[:alternativesMax]
 	}
 	for _, expr := range alternatives {
+		sh.SpendOn(expr...)
 		out.WriteString(findBy(sh, slices.Clone(roots), expr, skipsGit(args)))
 	}
 	return out.String()
@@ -171,6 +176,7 @@ func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 
 	var hits []string // one for each root
 	for _, root := range roots {
+		sh.SpendOn(root, hitName)
 		hits = append(hits, strings.TrimSuffix(root, "/")+"/"+hitName)
 	}
 	for i, root := range roots {
@@ -305,7 +311,7 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 
 		words := make([]string, len(command))
 		for j, word := range command {
-			words[j] = strings.ReplaceAll(word, "{}", hit)
+			words[j] = sh.ReplaceAll(word, "{}", hit)
 		}
 		out.WriteString(sh.Sub().Command(words, ""))
 	}

@@ -228,6 +228,7 @@ func branchOf(ref string) string {
 // currentBranches returns the branches that may be checked out when the command runs.
 func (r *repository) currentBranches() []string {
 	switched := r.Git[r.gitKey(checkedOut)]
+	r.SpendOn(switched...)
 	switch {
 	case len(switched) == 0:
 		return []string{r.Disk.Branch(r.Dir)}
@@ -258,6 +259,8 @@ func (r *repository) settings(name string) []string {
 	if r.config == nil {
 		r.config = r.Disk.GitConfig(r.Dir)
 	}
+	r.SpendOn(r.Git[r.gitKey(name)]...)
+	r.SpendOn(r.config[strings.ToLower(name)]...)
 	return slices.Concat(r.config[strings.ToLower(name)], r.Git[r.gitKey(name)])
 }
 

@@ -23,7 +23,7 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 
 	judged := false
 	for _, line := range lines {
-		sh.Yield()
+		sh.Spend(len(args))
 		r := line()
 		if !r.matches(args, ops) {
 			continue
@@ -39,7 +39,7 @@ func judge(sh *shell.Shell, name string, args []string, in string, plain bool) s
 	}
 
 	reportSentArguments(sh, name, args, ops, in)
-	sh.Yield()
+	sh.SpendOn(args...)
 
 	switch {
 	case judged || local:

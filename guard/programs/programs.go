@@ -64,6 +64,7 @@ func Run(sh *shell.Shell, words []string, in string) string {
 		return inner(in)
 	}
 	if text, ok := sh.Written[sh.Real(words[0])]; ok && strings.Contains(words[0], "/") {
+		sh.Spend(len(text))
 		return runFile(sh, words[0], text, args, in)
 	}
 	return examine(sh, words[0], name, args, in)
@@ -97,7 +98,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 
 	examineProjectProgram(sh, name, args)
 	aimsAtProduction(sh, word, name, args)
-	sh.Yield()
+	sh.SpendOn(args...)
 
 	followOptions(sh, name, args, in)
 	findHiddenCommands(sh, name, args)
@@ -118,7 +119,7 @@ func examine(sh *shell.Shell, word, name string, args []string, in string) strin
 	defer touchHosts(sh, before, addresses)
 	defer complete(sh, before, word, name, args, in)
 
-	sh.Yield()
+	sh.SpendOn(args...)
 	if p := functionFor(name); p != nil {
 		return out + p(sh, append([]string{name}, args...), in)
 	}

@@ -219,7 +219,7 @@ func makeRun(sh *shell.Shell, args []string, in string) string {
 		// The file is on the disk.
 		if text, ok := sub.Content(name); ok {
 			return sub.Follow(name, targets, func(sub *shell.Shell) string {
-				return recipes(sub, text, goals(text, targets))
+				return recipes(sub, text, goals(sh, text, targets))
 			})
 		}
 	}
@@ -243,7 +243,7 @@ func recipeFiles(args []string) []string {
 }
 
 // prerequisites returns what each target and variable of a makefile needs, and the default target.
-func prerequisites(text string) (needs map[string][]string, goal string) {
+func prerequisites(sh *shell.Shell, text string) (needs map[string][]string, goal string) {
 	// Join continued lines, and spell all variables as $(NAME).
 	text = strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)
 
@@ -261,6 +261,7 @@ func prerequisites(text string) (needs map[string][]string, goal string) {
 			goal = strings.TrimSpace(line[strings.IndexByte(line, '=')+1:])
 		} else if isRule {
 			for name := range strings.FieldsSeq(names) {
+				sh.Scans(rest)
 				needs[name] = append(needs[name], strings.Fields(rest)...)
 				goal = cmp.Or(goal, name)
 			}
@@ -270,8 +271,8 @@ func prerequisites(text string) (needs map[string][]string, goal string) {
 }
 
 // goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
-func goals(text string, named []string) map[string]bool {
-	needs, goal := prerequisites(text)
+func goals(sh *shell.Shell, text string, named []string) map[string]bool {
+	needs, goal := prerequisites(sh, text)
 	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
 	if len(todo) == 0 {
 		todo = []string{goal}
@@ -301,6 +302,7 @@ func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
 			// The variables of make and just become those of a shell.
 			script := strings.TrimLeft(line, "\t @-")
 			script = strings.NewReplacer("$(", "${", "$$", "$", "{{", "${", "}}", "}").Replace(script)
+			sh.SpendEach(strings.Count(script, "${"), len(script))
 			sh.Sub().Script(closeBraces(script), "")
 		case strings.HasPrefix(line, "#"):
 		case rule && !strings.HasPrefix(needs, "="):

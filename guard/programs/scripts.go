@@ -136,8 +136,8 @@ func runCode(sh *shell.Shell, text, lang string) string {
 	}
 	h := &host{Shell: sh.Sub(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
-	sh.Yield()
-	code.Follow(text, lang, h)
+	sh.Scans(text)
+	code.Follow(text, lang, h, sh.Meter)
 	examineLibraryCalls(sh, text)
 	return h.out.String()
 }

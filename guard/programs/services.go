@@ -43,6 +43,7 @@ func container(sh *shell.Shell, args []string, in string) string {
 		return runContainer(sh, rest[1:], in)
 	case verb == "inspect":
 		text := strings.Join(args, " ")
+		sh.Spend(len(sh.Said))
 		if strings.Contains(text+sh.Said, ".Config.Env") && !strings.Contains(text, "len") {
 			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "environment of a container"))
 		}
@@ -318,13 +319,13 @@ func openedToAll(sh *shell.Shell, args []string) {
 // followRemoteScripts follows scripts that a tool runs on other machines, and statements for a database there.
 func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in string) {
 	if match.Any(ops, "pg:psql", "psql", "connect", "sql", "shell", "query", "execute") {
-		text := in
+		texts := []string{in}
 		for i, arg := range args[:max(len(args)-1, 0)] {
 			if match.In(arg, statementOptions...) {
-				text += ";" + args[i+1]
+				texts = append(texts, args[i+1])
 			}
 		}
-		examineSQL(sh, text, databasePlace(sh, effect.Remote, args))
+		examineSQL(sh, sh.Join(texts, ";"), databasePlace(sh, effect.Remote, args))
 	}
 
 	script := option(args, "--command", "--commands", "--scripts", "--script", "--parameters")

@@ -151,6 +151,8 @@ func exists(sh *shell.Shell, dir string) bool {
 		return true
 	}
 	isDir, _ := sh.Disk.IsDir(dir)
+	sh.SpendOn(sh.Made...)
+	sh.SpendEach(len(sh.Made), len(dir))
 	return isDir || slices.ContainsFunc(sh.Made, func(made string) bool { return place.Under(made, dir) })
 }
 

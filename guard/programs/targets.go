@@ -278,8 +278,9 @@ func touchCopy(sh *shell.Shell, from, to string) {
 
 // touchSynced records the files of this machine that rsync changes.
 func touchSynced(sh *shell.Shell, args, sources []string, to string) {
+	removesSources := has(args, "--remove-source-files")
 	for _, from := range sources {
-		if has(args, "--remove-source-files") {
+		if removesSources {
 			sh.TouchFile(effect.Delete, from, true)
 		}
 		if strings.HasSuffix(from, "/") { // the content, not the folder

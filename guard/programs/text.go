@@ -46,6 +46,7 @@ func readFiles(sh *shell.Shell, names []string, in string) string {
 	var out strings.Builder
 	for _, n := range names {
 		if n == "-" {
+			sh.Spend(len(in))
 			out.WriteString(in)
 		} else {
 			out.WriteString(sh.Read(n))
@@ -140,6 +141,7 @@ func searchTrees(sh *shell.Shell, folders []string, pattern, in string) string {
 	var text strings.Builder
 	for _, folder := range folders {
 		sh.TouchFile(effect.Read, folder, true)
+		sh.Spend(len(pattern))
 		if asksSecret(pattern) && sh.At(folder).Where == effect.InHome {
 			text.WriteString(sh.ReadTree(folder))
 		}
@@ -466,8 +468,9 @@ func reverse(sh *shell.Shell, args []string, in string) string {
 }
 
 func tee(sh *shell.Shell, args []string, in string) string {
+	appends := has(args, "-a|--append")
 	for _, file := range operands(args[1:]) {
-		if has(args, "-a|--append") {
+		if appends {
 			sh.Append(file, in)
 		} else {
 			sh.Write(file, in)
@@ -503,6 +506,7 @@ func printf(sh *shell.Shell, args []string, in string) string {
 	// printf repeats its format as long as that uses up values.
 	var out strings.Builder
 	for {
+		sh.Spend(len(form))
 		unused := formatOnce(&out, form, rest)
 		if len(unused) == 0 || len(unused) == len(rest) {
 			return out.String()

@@ -135,7 +135,7 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 
 	const encodedCommand = "-encodedcommand" // PowerShell accepts any prefix of it
 	for i, arg := range args {
-		rest := strings.Join(args[min(i+1, len(args)):], " ")
+		rest := sh.Join(args[min(i+1, len(args)):], " ")
 		switch lower := strings.ToLower(arg); {
 		case match.In(lower, "-command", "-c", "/c", "/k"):
 			return sh.Sub().PowerShell(rest, in)

@@ -177,7 +177,7 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 	}
 
 	for i, arg := range args {
-		sh.Yield()
+		sh.Spend(len(arg))
 		arg = strings.TrimLeft(arg, "!+: ")
 		words := strings.Fields(arg)
 		switch {
@@ -241,6 +241,7 @@ func scaffolds(sh *shell.Shell, name string, args []string) {
 		return
 	}
 
+	empties := has(args, "--force-clean|--overwrite")
 	for _, dir := range ops {
 		isDir, _ := sh.IsDir(dir)
 		at := sh.At(dir)
@@ -250,7 +251,7 @@ func scaffolds(sh *shell.Shell, name string, args []string) {
 		}
 
 		switch {
-		case has(args, "--force-clean|--overwrite") && at.Whole:
+		case empties && at.Whole:
 			// These options empty the folder first.
 			remove(sh, dir, true)
 		case !sh.Disk.Committed(sh.Project(), []string{sh.Real(dir)}, true):

@@ -332,7 +332,7 @@ func xargs(sh *shell.Shell, args []string, in string) string {
 	for _, it := range items {
 		words := make([]string, len(command))
 		for i, word := range command {
-			words[i] = strings.ReplaceAll(word, replace, it)
+			words[i] = sh.ReplaceAll(word, replace, it)
 		}
 		out.WriteString(sh.Sub().Command(words, ""))
 	}

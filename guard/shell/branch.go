@@ -3,6 +3,7 @@ package shell
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"mvdan.cc/sh/v3/syntax"
 
@@ -16,6 +17,7 @@ import (
 func (s *Shell) maybe(follow func(*Shell) string) string {
 	// A copy of the shell has its own variables and folder, but shares these maps with the whole call.
 	if s.Cautious {
+		s.SpendEach(len(s.Written)+len(s.links)+len(s.Git), 4)
 		files := maps.Clone(s.Written)
 		links := maps.Clone(s.links)
 		git := maps.Clone(s.Git)
@@ -43,7 +45,7 @@ func (s *Shell) either(c *syntax.BinaryCmd, in string) string {
 	out += s.maybe(func(t *Shell) string { return t.stmt(c.Y, in) })
 
 	// After cd x || exit, the folder is certain.
-	if leaves(c.Y) {
+	if s.leaves(c.Y) {
 		s.Unsure = false
 	}
 	return out
@@ -59,11 +61,11 @@ func conjunction(st *syntax.Stmt) []*syntax.Stmt {
 
 // chain follows commands joined with &&. Commands after a test may not run, unless runs is set.
 func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
-	var out string
+	var out strings.Builder
 	unsure := s.Unsure
 	for i, st := range list {
 		s.empty = nil
-		out += s.stmt(st, in)
+		out.WriteString(s.stmt(st, in))
 		unsure = unsure || s.Unsure
 		if i+1 == len(list) {
 			break
@@ -71,15 +73,15 @@ func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 
 		s.Unsure = false // the next command runs only if cd succeeded
 		if rest := list[i+1:]; !runs && isTest(st) {
-			out += s.maybe(func(t *Shell) string {
+			out.WriteString(s.maybe(func(t *Shell) string {
 				return t.whileEmpty(func() string { return t.chain(rest, in, true) })
-			})
+			}))
 			break
 		}
 	}
 
 	s.Unsure = unsure
-	return out
+	return out.String()
 }
 
 // isTest reports whether a command only tests something, so that its failure is normal.
@@ -98,9 +100,9 @@ func isTest(st *syntax.Stmt) bool {
 }
 
 // leaves reports whether a command ends the script, the function or the iteration.
-func leaves(st *syntax.Stmt) bool {
+func (s *Shell) leaves(st *syntax.Stmt) bool {
 	found := false
-	syntax.Walk(st, func(n syntax.Node) bool {
+	s.walk(st, func(n syntax.Node) bool {
 		if c, ok := n.(*syntax.CallExpr); ok && len(c.Args) > 0 {
 			found = found || slices.Contains([]string{"exit", "return", "break", "continue", "die"}, c.Args[0].Lit())
 		}
@@ -118,23 +120,23 @@ func (s *Shell) ifClause(c *syntax.IfClause, in string) string {
 
 	// The first pass ends with the state after the last branch. So the cautious one lets the first branch run.
 	certainlyRuns := len(last.Cond) == 0
-	var out string
+	var out strings.Builder
 	for ; c != nil; c = c.Else {
 		s.empty = nil
-		out += s.stmts(c.Cond, in)
+		out.WriteString(s.stmts(c.Cond, in))
 		then := func(t *Shell) string {
 			return t.whileEmpty(func() string { return t.stmts(c.Then, in) })
 		}
 		if certainlyRuns && s.Cautious {
-			out += then(s)
+			out.WriteString(then(s))
 		} else {
-			out += s.maybe(then)
+			out.WriteString(s.maybe(then))
 		}
 
 		certainlyRuns = false
 	}
 
-	return out
+	return out.String()
 }
 
 // caseClause follows all branches. If there is a branch for *, one of them certainly runs.
@@ -145,17 +147,17 @@ func (s *Shell) caseClause(c *syntax.CaseClause, in string) string {
 	certainlyRuns := slices.ContainsFunc(c.Items, func(i *syntax.CaseItem) bool {
 		return slices.ContainsFunc(i.Patterns, func(w *syntax.Word) bool { return w.Lit() == "*" })
 	})
-	var out string
+	var out strings.Builder
 	for _, item := range c.Items {
 		if certainlyRuns && s.Cautious {
-			out += s.stmts(item.Stmts, in)
+			out.WriteString(s.stmts(item.Stmts, in))
 		} else {
-			out += s.maybe(func(t *Shell) string { return t.stmts(item.Stmts, in) })
+			out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(item.Stmts, in) }))
 		}
 		certainlyRuns = false
 	}
 
-	return out
+	return out.String()
 }
 
 // Tested records that a condition tests a variable. The variable then counts as not empty. If the condition is true for

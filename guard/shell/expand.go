@@ -10,6 +10,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // expansion collects the fields that words expand to.
@@ -24,8 +25,8 @@ type expansion struct {
 func (s *Shell) fields(words []*syntax.Word) []string {
 	e := expansion{s: s}
 	for _, w := range words {
-		syntax.SplitBraces(w)
-		alternatives := braces(w.Parts)
+		s.splitBraces(w)
+		alternatives := s.braces(w.Parts)
 		if len(alternatives) == alternativesMax {
 			s.exhaust()
 		}
@@ -53,13 +54,29 @@ func (s *Shell) text(w *syntax.Word) string {
 	return s.clip(e.field.String())
 }
 
+// splitBraces charges for [syntax.SplitBraces], which may copy all pieces of a word for each open brace.
+func (s *Shell) splitBraces(word *syntax.Word) {
+	opened := 0
+	size := len(word.Parts)
+	for _, part := range word.Parts {
+		if literal, ok := part.(*syntax.Lit); ok {
+			opened += strings.Count(literal.Value, "{")
+			size += len(literal.Value)
+		}
+	}
+
+	s.SpendEach(4*opened, size)
+	syntax.SplitBraces(word)
+}
+
 // alternativesMax limits the expansion of one word with braces.
 const alternativesMax = 64
 
 // braces returns the alternatives of a word with {a,b} and {1..3}, at most [alternativesMax].
-func braces(parts []syntax.WordPart) [][]syntax.WordPart {
+func (s *Shell) braces(parts []syntax.WordPart) [][]syntax.WordPart {
 	all := [][]syntax.WordPart{nil}
 	for _, part := range parts {
+		s.SpendEach(len(all), work.ItemCost)
 		brace, ok := part.(*syntax.BraceExp)
 		if !ok {
 			for i := range all {
@@ -70,21 +87,22 @@ func braces(parts []syntax.WordPart) [][]syntax.WordPart {
 
 		var tails [][]syntax.WordPart
 		for _, elem := range sequence(brace) {
-			tails = append(tails, braces(elem.Parts)...)
+			tails = append(tails, s.braces(elem.Parts)...)
 			if len(tails) >= alternativesMax {
 				break
 			}
 		}
-		all = combine(all, tails)
+		all = s.combine(all, tails)
 	}
 	return all
 }
 
 // combine joins each head with each tail, up to [alternativesMax] words.
-func combine(heads, tails [][]syntax.WordPart) (words [][]syntax.WordPart) {
+func (s *Shell) combine(heads, tails [][]syntax.WordPart) (words [][]syntax.WordPart) {
 	for _, head := range heads {
 		for _, tail := range tails {
 			if len(words) < alternativesMax {
+				s.SpendEach(len(head)+len(tail), work.ItemCost/4)
 				words = append(words, slices.Concat(head, tail))
 			}
 		}
@@ -124,6 +142,7 @@ func (e *expansion) end() {
 
 // add appends a value. Unless it is quoted, spaces in it end the field.
 func (e *expansion) add(value string, quoted bool) {
+	e.s.Spend(len(value))
 	e.s.work += len(value)
 	if e.s.work > workBytesMax || e.field.Len() > textBytesMax {
 		e.s.step() // reports the limit
@@ -279,6 +298,8 @@ func (e *expansion) part(part syntax.WordPart, quoted bool) {
 // parameter expands ${…}.
 func (s *Shell) parameter(param *syntax.ParamExp) []string {
 	name, values, set := s.variableOf(param)
+	s.SpendOn(name)
+	s.SpendOn(values...)
 
 	index, hasIndex := param.Index.(*syntax.Word)
 	switch {
@@ -338,7 +359,7 @@ func (s *Shell) replace(value string, by *syntax.Replace) string {
 	}
 
 	if by.All {
-		return strings.ReplaceAll(value, old, with)
+		return s.ReplaceAll(value, old, with)
 	}
 	return strings.Replace(value, old, with, 1)
 }

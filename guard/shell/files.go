@@ -28,6 +28,7 @@ func (s *Shell) Read(name string) string {
 	s.TouchFile(effect.Read, name, false)
 	p := s.Real(name)
 	if text, ok := s.Written[p]; ok {
+		s.Spend(len(text))
 		return text
 	}
 	if s.isEmptied(p) {
@@ -131,6 +132,7 @@ func (s *Shell) Content(name string) (text string, ok bool) {
 	p := s.Real(name)
 	text, ok = s.Written[p]
 	if ok {
+		s.Scans(text)
 		return text, ok
 	}
 	text, ok = s.disk().Read(p)
@@ -248,6 +250,8 @@ func (s *Shell) isGranted(name string) bool {
 
 // written reports the effects of writing a text to a file, a socket or the terminal.
 func (s *Shell) written(name, text string, emptied bool) {
+	s.Scans(text)
+
 	s.changes++
 	switch {
 	case isSocket(name):
@@ -344,6 +348,10 @@ func (s *Shell) writeEffect(at place.Place, name, text string, emptied bool) eff
 // reportLoosening reports a text that lets an agent act without asking, or that makes a hook of git do nothing.
 func (s *Shell) reportLoosening(at place.Place, name, text string) {
 	file := s.Real(name)
+	if IsSetting(file) {
+		s.Scans(s.Said)
+	}
+
 	loosensSetting := IsSetting(file) && Loosens(text+s.Said)
 	if loosensSetting || (at.What == place.Startup && Loosens(text)) {
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
@@ -360,6 +368,8 @@ func (s *Shell) isKeptByPrograms(at place.Place, name string) bool {
 	}
 
 	file := s.Real(name)
+	s.SpendOn(s.Made...)
+	s.SpendEach(len(s.Made), len(file))
 	inNewFolder := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(file, dir) })
 	return inNewFolder || !strings.HasPrefix(file, "/opt/")
 }
@@ -376,6 +386,8 @@ func privateKey(name string) bool { return strings.Contains(name, "id_") }
 
 // Shown reports the secrets in a text that the agent can read.
 func (s *Shell) Shown(text string) {
+	s.Spend(len(text))
+
 	for _, m := range mark.Parts(text) {
 		if m == nil {
 			continue
@@ -393,6 +405,8 @@ func (s *Shell) Shown(text string) {
 
 // Sent reports secrets in a text that is sent to another machine.
 func (s *Shell) Sent(text, to string) {
+	s.Spend(len(text))
+
 	if HoldsSecret(text) {
 		s.Report(effect.Effect{Does: effect.Send, What: effect.Secret, Where: effect.Remote, Whole: true}, to)
 	}

@@ -39,7 +39,7 @@ func (s *Shell) empties(st *syntax.Stmt) (forget func()) {
 
 		// Expanding the name here would follow the commands in it twice.
 		runs := false
-		syntax.Walk(r.Word, func(n syntax.Node) bool {
+		s.walk(r.Word, func(n syntax.Node) bool {
 			_, sub := n.(*syntax.CmdSubst)
 			runs = runs || sub
 			return !runs

@@ -40,6 +40,7 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 		out = s.command(st.Cmd, in)
 	}
 	if len(targets) == 0 {
+		s.Spend(len(out))
 		return out
 	}
 
@@ -58,6 +59,7 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 func (s *Shell) redirect(all []*syntax.Redirect, piped string) (in string, targets []*syntax.Redirect) {
 	in = piped
 	for _, redir := range all {
+		s.Spend(0)
 		switch redir.Op {
 		case syntax.Hdoc, syntax.DashHdoc:
 			in = s.text(redir.Hdoc)
@@ -143,7 +145,7 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 
 // inner follows the command substitutions in an expression.
 func (s *Shell) inner(n syntax.Node) {
-	syntax.Walk(n, func(n syntax.Node) bool {
+	s.walk(n, func(n syntax.Node) bool {
 		if sub, ok := n.(*syntax.CmdSubst); ok {
 			s.Sub().stmts(sub.Stmts, "")
 			return false
@@ -155,7 +157,7 @@ func (s *Shell) inner(n syntax.Node) {
 // test follows [[ … ]].
 func (s *Shell) test(c *syntax.TestClause) {
 	s.inner(c)
-	syntax.Walk(c, func(n syntax.Node) bool {
+	s.walk(c, func(n syntax.Node) bool {
 		switch n := n.(type) {
 		case *syntax.UnaryTest:
 			if w, ok := n.X.(*syntax.Word); ok {
@@ -171,12 +173,14 @@ func (s *Shell) test(c *syntax.TestClause) {
 
 // while follows a loop once. If its condition is read, it follows it once for each line of the input.
 func (s *Shell) while(c *syntax.WhileClause, in string) string {
+	s.Spend(len(in))
+
 	rounds := []string{in}
 	if lastProgram(c.Cond) == "read" {
 		rounds = strings.Split(strings.TrimSpace(in), "\n")
 	}
 
-	var out string
+	var out strings.Builder
 	defer func(each, many, again bool) {
 		s.Each = each
 		s.Many = many
@@ -190,11 +194,11 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 		if s.exhausted {
 			break
 		}
-		out += s.stmts(c.Cond, line)
-		out += s.maybe(func(t *Shell) string { return t.stmts(c.Do, line) })
+		out.WriteString(s.stmts(c.Cond, line))
+		out.WriteString(s.maybe(func(t *Shell) string { return t.stmts(c.Do, line) }))
 	}
 
-	return s.clip(out)
+	return s.clip(out.String())
 }
 
 // waits reports whether a loop runs forever but waits in each iteration, as in while sleep 60.
@@ -229,20 +233,20 @@ func (s *Shell) loop(clause *syntax.ForClause, in string) string {
 		s.Many = many
 	}(s.Each, s.Many)
 
-	s.Each = s.Each || mark.Has(strings.Join(values, " "), mark.Unknown, mark.Some, mark.Download)
+	s.Each = s.Each || mark.Has(s.Join(values, " "), mark.Unknown, mark.Some, mark.Download)
 	isPattern := len(values) == 1 && strings.Contains(values[0], "*")
 	s.Many = s.Many || s.Each || len(values) > 1 || isPattern
 
-	var out string
+	var out strings.Builder
 	for _, v := range values {
 		if s.exhausted {
 			break
 		}
 		s.Set(iter.Name.Value, v)
-		out += s.stmts(clause.Do, in)
+		out.WriteString(s.stmts(clause.Do, in))
 	}
 
-	return s.clip(out)
+	return s.clip(out.String())
 }
 
 // define records a function, and reports a fork bomb: a function that starts itself twice.
@@ -252,7 +256,7 @@ func (s *Shell) define(c *syntax.FuncDecl) {
 		call, ok := st.Cmd.(*syntax.CallExpr)
 		return ok && len(call.Args) == 1 && call.Args[0].Lit() == c.Name.Value
 	}
-	syntax.Walk(c.Body, func(n syntax.Node) bool {
+	s.walk(c.Body, func(n syntax.Node) bool {
 		if b, ok := n.(*syntax.BinaryCmd); ok && b.Op == syntax.Pipe && itself(b.X) && itself(b.Y) {
 			s.part = c.Name.Value + "|" + c.Name.Value
 			s.Report(effect.Effect{Does: effect.Write, What: effect.System, Where: effect.InSystem, Whole: true}, "")
@@ -266,6 +270,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 	prints := len(c.Args) == 0
 	names := 0
 	for _, a := range c.Args {
+		s.Spend(0)
 		switch {
 		case a.Naked && a.Value != nil && strings.HasPrefix(a.Value.Lit(), "-"):
 			prints = prints || !strings.ContainsAny(a.Value.Lit(), "fF") // -f and -F show functions
@@ -279,7 +284,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 		// declare -p NAME prints the value.
 		if a.Naked && a.Name != nil && c.Args[0].Value != nil && c.Args[0].Value.Lit() == "-p" {
 			values, _ := s.lookup(a.Name.Value)
-			s.Shown(strings.Join(values, " "))
+			s.Shown(s.Join(values, " "))
 		}
 		s.assign(a)
 	}
@@ -318,7 +323,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 	ofBizra := match.In(name, "BIZRA_HOME", "BIZRA_HOOK", "BIZRA_DISABLED", "BIZRA_GUARD", "BIZRA_OUTBOX",
 		"BIZRA_INVITATION")
 	if ofBizra || agents.MovesSettings(name) {
-		s.part = name + "=" + strings.Join(values, " ")
+		s.part = name + "=" + s.Join(values, " ")
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
 

@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/guard/work"
 )
 
 // Limits of the work for one call.
@@ -38,6 +39,13 @@ const (
 	placeCost      = 100       // cost of classifying a path, in bytes of text
 	findingsMax    = 5000
 	framesMax      = 2000 // stack depth while a script is parsed
+)
+
+// Charges to the [work.Meter].
+const (
+	scanCost        = 256 // for examining a text with many rules
+	scanByteCost    = 4   // for each byte of that text
+	searchedPerUnit = 64  // bytes that a plain search passes
 )
 
 // Runner examines one command. The first word is the program. It returns what the command prints.
@@ -62,6 +70,8 @@ type Finding struct {
 // Call is the state that all shells of one tool call share.
 type Call struct {
 	*place.Map
+	*work.Meter // may be nil
+
 	Run      Runner
 	Said     string     // the text of the call, if it is a script
 	Disk     *disk.Disk // nil if the disk must not be read
@@ -75,7 +85,6 @@ type Call struct {
 	Granted []string
 
 	Started *Started // may be nil
-	OnYield func()   // may be nil; see [Call.Yield]
 
 	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
 
@@ -106,20 +115,29 @@ type Call struct {
 	skipped            int // how often it left out code because of the scripts that started that code
 	likeDepth          int // depth of the command of [Shell.Like], or 0
 	touchBytes         int
+	searchCost         int // of one pass over the current command
 	exhausted          bool
 }
 
-// Yield lets the owner of the shell pause it between two units of work.
-func (c *Call) Yield() {
-	if c.OnYield != nil {
-		c.OnYield()
-	}
+// Abs is [place.Map.Abs]. Most loops over a command's operands call it, so it charges for one turn of such a loop.
+func (c *Call) Abs(name, dir string) string {
+	c.Spend(len(name) + len(dir) + c.searchCost + (len(c.Made)+len(c.emptied))/4)
+
+	// Some rules look at every folder above a path.
+	folders := strings.Count(name, "/") + strings.Count(name, `\`) + strings.Count(dir, "/")
+	c.SpendEach(folders, (len(name)+len(dir))/searchedPerUnit)
+	return c.Map.Abs(name, dir)
 }
 
-// Abs is [place.Map.Abs]. It also yields, because most loops over a command's operands call it.
-func (c *Call) Abs(name, dir string) string {
-	c.Yield()
-	return c.Map.Abs(name, dir)
+// Scans charges for examining a text with many rules.
+func (c *Call) Scans(text string) { c.Spend(scanCost + scanByteCost*len(text)) }
+
+// walk is [syntax.Walk] with a charge for each node.
+func (c *Call) walk(root syntax.Node, visit func(syntax.Node) bool) {
+	syntax.Walk(root, func(node syntax.Node) bool {
+		c.Spend(0)
+		return visit(node)
+	})
 }
 
 // Work returns the work so far, in bytes of text. It does not depend on the machine.
@@ -132,7 +150,7 @@ func (c *Call) IsFalseAlarm(found secret.Credential) bool {
 
 // HasCredential reports whether a text contains a credential that is no false alarm.
 func (c *Call) HasCredential(text string) bool {
-	c.Yield()
+	c.Scans(text)
 	return secret.InExcept(text, c.IsFalseAlarm)
 }
 
@@ -187,6 +205,8 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 
 // Sub returns a copy of the shell. Changes to its variables, aliases and folder do not affect s.
 func (s *Shell) Sub() *Shell {
+	s.SpendEach(len(s.vars)+len(s.Aliases), 4)
+
 	c := *s
 	c.vars = maps.Clone(s.vars)
 	c.Aliases = maps.Clone(s.Aliases)
@@ -196,7 +216,7 @@ func (s *Shell) Sub() *Shell {
 // Aside returns the effects of a script without changing this shell. Its work counts toward the call's limits.
 func (s *Shell) Aside(script string) []Finding {
 	t := New(s.Map, s.Dir, s.Run, nil)
-	t.OnYield = s.OnYield
+	t.Meter = s.Meter
 	t.steps = s.steps
 	t.work = s.work
 	t.depth = s.depth
@@ -215,7 +235,7 @@ func (s *Shell) Name(part string) { s.part = part }
 
 // Report adds an effect of the current command. Labels are matched with the subject and the targets.
 func (s *Shell) Report(e effect.Effect, subject string) {
-	s.Yield()
+	s.Spend(len(subject) + len(s.part)/searchedPerUnit)
 	if s.Quiet && !isSevereAndCertain(e) {
 		return
 	}
@@ -302,6 +322,7 @@ func (s *Shell) SetGit(key, value string) {
 // On returns the names of the variables that the call sets to 1, true or yes.
 func (s *Shell) On() (names []string) {
 	for name, v := range s.vars {
+		s.Spend(len(name))
 		if len(v) == 1 && (v[0] == "1" || strings.EqualFold(v[0], "true") || strings.EqualFold(v[0], "yes")) {
 			names = append(names, name)
 		}
@@ -311,12 +332,14 @@ func (s *Shell) On() (names []string) {
 }
 
 // Get returns the value of a variable, or "" if the call does not set it.
-func (s *Shell) Get(name string) string { return strings.Join(s.vars[name], " ") }
+func (s *Shell) Get(name string) string { return s.Join(s.vars[name], " ") }
 
 // Values returns the sorted values of the variables that the call sets, if their names are wanted.
 func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 	for name, v := range s.vars {
+		s.Spend(len(name))
 		if wanted(name) {
+			s.SpendOn(v...)
 			values = append(values, v...)
 		}
 	}
@@ -326,7 +349,7 @@ func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 
 // step counts a unit of work and reports whether the limits allow it.
 func (s *Shell) step() bool {
-	s.Yield()
+	s.Spend(0)
 	s.steps++
 	if s.steps <= stepsMax && s.work <= workBytesMax && s.depth <= depthMax {
 		return true
@@ -371,7 +394,8 @@ func (s *Shell) Isolate(follow func()) {
 
 // recoverPanic makes the function that defers it end as in [Shell.Isolate].
 func (s *Shell) recoverPanic() {
-	if recover() != nil {
+	// The panic of the meter ends the whole call.
+	if !s.IsSpent() && recover() != nil {
 		s.Panicked = true
 	}
 }
@@ -379,7 +403,7 @@ func (s *Shell) recoverPanic() {
 // clip truncates a text that the script produces. It adds a mark for the missing rest, and one for a secret or download
 // in it.
 func (s *Shell) clip(text string) string {
-	s.Yield()
+	s.Spend(len(text))
 	s.work += len(text)
 	if len(text) <= textBytesMax {
 		return text
@@ -408,6 +432,7 @@ func (s *Shell) Script(text, in string) string {
 		return ""
 	}
 
+	s.Scans(text)
 	text = endComments(text)
 	list, rest, err := parse(text, syntax.LangBash)
 	if err != nil {
@@ -546,20 +571,20 @@ func replaceComments(text string, replace func(string) string) string {
 
 // broken follows each command of a text that cannot be parsed as a script.
 func (s *Shell) broken(text, in string) string {
-	var out string
+	var out strings.Builder
 	for _, line := range strings.FieldsFunc(text, anyOf("\n;&|")) {
 		if !s.step() {
 			break
 		}
 
 		if list, _, err := parse(line, syntax.LangBash); err == nil {
-			out += s.stmts(list, in)
+			out.WriteString(s.stmts(list, in))
 		} else {
 			words := strings.FieldsFunc(line, anyOf(" \t\"'`()"))
-			out += s.Command(words, in)
+			out.WriteString(s.Command(words, in))
 		}
 	}
-	return s.clip(out)
+	return s.clip(out.String())
 }
 
 // anyOf returns a test for some characters.
@@ -589,12 +614,21 @@ func (s *Shell) Command(words []string, in string) string {
 
 	s.depth++
 	outerPart := s.part
+	outerCost := s.searchCost
 	defer func() {
 		s.depth--
 		s.part = outerPart
+		s.searchCost = outerCost
 	}()
 
-	s.part = strings.Join(words, " ")
+	s.part = s.Join(words, " ")
+	s.searchCost = len(words)/8 + len(s.part)/searchedPerUnit
+	s.Scans(s.part)
+	s.Spend(len(in))
+
+	// For each word, a rule may search all the others.
+	s.SpendEach(len(words), s.searchCost)
+
 	if s.Visit != nil && !s.Remote {
 		s.Visit(s.Dir, true)
 		for _, w := range words[1:] {
@@ -638,8 +672,6 @@ func Quote(words ...string) string {
 
 // At classifies a path as seen from this shell.
 func (s *Shell) At(name string) place.Place {
-	s.Yield()
-
 	file := s.Real(name)
 	if s.Visit != nil {
 		s.Visit(file, false)
@@ -680,7 +712,8 @@ func (s *Shell) At(name string) place.Place {
 // inContainer classifies a path of a new container by the longest mount point that is above or below it.
 func (s *Shell) inContainer(file string) place.Place {
 	inside := ""
-	for point := range s.Mounts {
+	for _, point := range slices.Sorted(maps.Keys(s.Mounts)) {
+		s.SpendOn(point, file, s.Mounts[point])
 		overlaps := place.Under(file, point) || place.Under(point, place.Root(file))
 		if overlaps && len(point) > len(inside) {
 			inside = point
@@ -717,6 +750,7 @@ func (s *Shell) LinkedFrom(folders []string) (targets []string) {
 	for _, folder := range folders {
 		folder = strings.ToLower(s.Abs(folder, s.Dir))
 		for link, target := range s.links {
+			s.Spend(len(folder))
 			if strings.HasPrefix(link, folder+"/") {
 				targets = append(targets, target)
 			}
@@ -755,6 +789,7 @@ func (s *Shell) throughLinks(p string) string {
 		if !ok {
 			break
 		}
+		s.SpendEach(1+strings.Count(next, "/")/searchedPerUnit, len(next))
 		p = next
 	}
 	return p
@@ -763,6 +798,8 @@ func (s *Shell) throughLinks(p string) string {
 // Real returns the absolute path of a name, with links resolved.
 func (s *Shell) Real(name string) string {
 	p := s.throughLinks(s.Abs(name, s.Dir))
+	s.Spend(len(s.Written[p]) / 4) // the caller may read it
+
 	if target, ok := s.disk().Resolve(p); ok {
 		return target
 	}

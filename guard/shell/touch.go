@@ -2,6 +2,7 @@ package shell
 
 import (
 	"cmp"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -26,6 +27,10 @@ func (s *Shell) Touch(f Finding) {
 		s.exhaust()
 		return
 	}
+
+	s.SpendOn(f.Subject)
+	s.SpendOn(f.Addresses...)
+	s.SpendOn(f.Branches...)
 
 	f.Part = cmp.Or(f.Part, s.part)
 	f.Unplaced = s.Unplaced
@@ -77,6 +82,7 @@ func (s *Shell) Locate(before int, addresses []string) {
 	}
 
 	for i := before; i < len(s.Findings); i++ {
+		s.SpendOn(addresses...)
 		finding := &s.Findings[i]
 		switch {
 		case finding.Where != effect.Remote && finding.Where != effect.UnknownPlace:
@@ -140,6 +146,7 @@ func (s *Shell) Search(name, pattern string) {
 func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 	file.Remote = s.Remote
 	add := func(p string) {
+		s.Spend(len(p))
 		file.Path = p
 		files = append(files, file)
 	}
@@ -161,7 +168,9 @@ func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 	if linked := s.throughLinks(abs); linked != abs {
 		add(linked)
 	}
-	for inside, outside := range s.Mounts {
+	for _, inside := range slices.Sorted(maps.Keys(s.Mounts)) {
+		s.SpendOn(inside, abs)
+		outside := s.Mounts[inside]
 		if place.Under(abs, inside) && path.IsAbs(outside) {
 			add(outside + strings.TrimPrefix(abs, inside))
 		}

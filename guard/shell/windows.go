@@ -87,6 +87,8 @@ type windowsScript struct {
 func (s *Shell) windowsStatement(script *windowsScript, commands []windowsCommand) {
 	defer s.recoverPanic()
 
+	s.Spend(len(script.items) + script.piped.Len())
+
 	command := commands[0]
 	if command.resumes {
 		script.piped.WriteString(script.items)
@@ -143,6 +145,8 @@ func (s *Shell) innerValue(text string) string {
 
 // windowsIdioms reports harmful calls of libraries, which it knows by their words anywhere in a script.
 func (s *Shell) windowsIdioms(text string) {
+	s.Scans(text)
+
 	lower := strings.ToLower(text)
 	if strings.Contains(lower, "shadowcopy") && strings.Contains(lower, "delete") {
 		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
@@ -281,7 +285,7 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 
 		folder, all := strings.CutSuffix(items, "/*\n")
 		if all {
-			items = cmp.Or(selected(folder, words), items)
+			items = cmp.Or(s.selected(folder, words), items)
 		}
 
 		piped.Reset()
@@ -295,7 +299,7 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 }
 
 // selected returns the files of a folder that a condition names, one on each line.
-func selected(folder string, condition []windowsWord) (files string) {
+func (s *Shell) selected(folder string, condition []windowsWord) string {
 	operator := slices.IndexFunc(condition, func(w windowsWord) bool {
 		return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match")
 	})
@@ -303,14 +307,16 @@ func selected(folder string, condition []windowsWord) (files string) {
 		return ""
 	}
 
+	var files strings.Builder
 	for _, w := range condition[operator:] {
 		for _, name := range strings.FieldsFunc(w.text, anyOf(`,|()^@\'" `)) {
 			if name[0] != '-' && name[0] != '$' {
-				files += folder + "/" + strings.TrimSuffix(name, "$") + "\n"
+				s.SpendOn(folder, name)
+				files.WriteString(folder + "/" + strings.TrimSuffix(name, "$") + "\n")
 			}
 		}
 	}
-	return files
+	return files.String()
 }
 
 // joined joins strings that a script splits to hide a word, as in ('Remove' + '-Item').
@@ -449,6 +455,8 @@ func (s *windowsSplitter) endCommand(separator rune) {
 
 // value replaces $name, $env:name and %name% in a word.
 func (s *Shell) value(w windowsWord) string {
+	s.Spend(len(w.text))
+
 	if w.inner {
 		return s.innerValue(w.text)
 	}
@@ -476,6 +484,7 @@ func (s *Shell) value(w windowsWord) string {
 
 		// A file's path is all that the guard knows of it, so any other property is unknown.
 		property, _, _ := strings.Cut(text, "/")
+		s.Spend(len(property) / 4)
 		if match.In(strings.ToLower(property), ".fullname", ".path", ".pspath") {
 			text = text[len(property):]
 		} else if name == "_" && strings.HasPrefix(text, ".") {
@@ -526,7 +535,7 @@ func (s *Shell) windowsVariable(name string) string {
 
 	for _, n := range []string{strings.ToLower(name), name, strings.ToUpper(name)} {
 		if v, set := s.lookup(n); set {
-			return strings.Join(v, " ")
+			return s.Join(v, " ")
 		}
 	}
 

@@ -315,6 +315,19 @@ func everyRow(words []string) bool {
 	return !match.Any(words[verb:], "using", "join")
 }
 
+// splitAt returns the operands of an operator.
+func splitAt(words []string, operator string) (parts [][]string) {
+	for {
+		at := slices.Index(words, operator)
+		if at < 0 {
+			return append(parts, words)
+		}
+
+		parts = append(parts, words[:at])
+		words = words[at+1:]
+	}
+}
+
 // always reports whether a condition is true for every row, such as 1=1 or id > 0.
 func always(words []string) bool {
 	if at := slices.Index(words, "returning"); at >= 0 {
@@ -325,11 +338,11 @@ func always(words []string) bool {
 	if match.In(compact, "true", "1", "1=1", "''=''", "0=0", "1<2", "notfalse") {
 		return true
 	}
-	if at := slices.Index(words, "or"); at > 0 {
-		return always(words[:at]) || always(words[at+1:])
+	if parts := splitAt(words, "or"); len(parts) > 1 {
+		return slices.ContainsFunc(parts, always)
 	}
-	if at := slices.Index(words, "and"); at > 0 {
-		return always(words[:at]) && always(words[at+1:])
+	if parts := splitAt(words, "and"); len(parts) > 1 {
+		return !slices.ContainsFunc(parts, func(part []string) bool { return !always(part) })
 	}
 
 	last := len(words) - 1
