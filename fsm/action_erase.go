@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -74,20 +73,9 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	return a.erase, true
 }
 
-// eraseTexts records which texts to erase. It denies an unknown session or agent, which may be a typing error.
+// eraseTexts records which texts to erase. It denies an unknown agent, which may be a typing error. A session can have
+// texts although the state does not know it: all its calls were denied, or it has expired.
 func (m *Machine) eraseTexts(eval *evaluation) error {
-	if id := eval.act.erase.Session; id != "" {
-		rec, _, err := m.session(id)
-		if err != nil {
-			return err
-		}
-
-		// The texts of an expired session may still be stored, but the state no longer knows its id.
-		if rec == nil && m.head.History.Horizon == 0 {
-			return refuse(pci.RejectInvariantFailed, session.ReasonSessionUnknown)
-		}
-	}
-
 	if id := eval.act.erase.Agent; id != "" {
 		_, found, err := m.agent(id)
 		if err != nil {

@@ -27,8 +27,8 @@ func (c *caller) status() outcome.AgentStatus {
 
 func (r *rig) wantOpenBreakers(want int) {
 	r.t.Helper()
-	if got, err := r.view().OpenBreakers(r.now); err != nil || got != want {
-		r.t.Fatalf("%d breakers are open (%v), want %d", got, err, want)
+	if got, err := r.view().OpenBreakers(r.now); err != nil || len(got) != want {
+		r.t.Fatalf("%v breakers are open (%v), want %d", got, err, want)
 	}
 }
 

@@ -80,9 +80,9 @@ func TestErasures(t *testing.T) {
 		"reason": digestOf(t, "asked by mail").Fields(),
 	})
 
-	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "session": "s"}), "session-unknown")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "text.erase", map[string]any{"region": "a", "agent_id": "alcie"}), "agent-unknown")
-	r.want(pci.Success, a.Sign("session.open", open("s"), ""))
+
+	// A denied first call has texts, but opens no session.
 	op.do(pci.Success, "text.erase", map[string]any{"region": "a", "session": "s"})
 	op.do(pci.Success, "text.erase", map[string]any{"region": "a", "agent_id": "alice"})
 	list, err := r.m.Erasures(0)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/constitution"
@@ -75,9 +76,9 @@ func (v *View) momentAt(nowMillis int64) moment {
 	return v.head.at(max(nowMillis, v.head.TimeMillis-v.head.AheadMillis))
 }
 
-// OpenBreakers counts the open circuit breakers. The instances of an agent share one. nowMillis is as in
-// [View.Conduct].
-func (v *View) OpenBreakers(nowMillis int64) (count int, err error) {
+// OpenBreakers returns a name for each open circuit breaker: an agent_id, or the name of the instances that share it.
+// nowMillis is as in [View.Conduct].
+func (v *View) OpenBreakers(nowMillis int64) (names []string, err error) {
 	minute := v.momentAt(nowMillis).minute()
 	lower, upper := stateRange(stateReputation)
 	err = v.snap.Scan(lower, upper, func(key, value []byte) error {
@@ -87,9 +88,10 @@ func (v *View) OpenBreakers(nowMillis int64) (count int, err error) {
 		}
 
 		if violations.At(minute, v.constitution().Breaker).Open {
-			count++
+			name := key[bytes.LastIndexByte(key, 0)+1:] // see [Agent.account]
+			names = append(names, string(name))
 		}
 		return nil
 	})
-	return count, err
+	return names, err
 }

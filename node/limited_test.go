@@ -60,8 +60,8 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 	}
 
 	s, err := n.Status()
-	if err != nil || s.OpenBreakers != 1 {
-		t.Errorf("the status has %d open breakers, %v", s.OpenBreakers, err)
+	if err != nil || len(s.OpenBreakers) != 1 {
+		t.Errorf("the status has the open breakers %q, %v", s.OpenBreakers, err)
 	}
 
 	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice", now) })

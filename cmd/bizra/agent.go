@@ -390,8 +390,8 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 
 	breaker := agent.Breaker.String()
 	if agent.Closes != 0 {
-		breaker += fmt.Sprintf(" until %s or `bizra agent reset`: every call but a read requires approval",
-			describe.LogTime(agent.Closes.String()))
+		breaker += fmt.Sprintf(" until %s or `bizra agent reset %s`: every call but a read requires approval",
+			describe.LogTime(agent.Closes.String()), agent.AgentID)
 	}
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 

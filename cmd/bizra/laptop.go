@@ -94,6 +94,10 @@ func writeLaptop(w io.Writer, status *install.Status) {
 		line("keeps", "%s", visible(status.Keeps))
 	}
 
+	for _, agentID := range status.OpenBreakers {
+		line("BREAKER", "%s", breakerText(agentID))
+	}
+
 	writeDenied(line, status.Denied)
 	writeLaptopBacklog(line, status)
 }

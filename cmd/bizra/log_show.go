@@ -236,7 +236,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("subagent", "%s", s.Subagent)
 	line("folder", "%s", format.Tilde(s.Folder))
 	line("tool", "%s", s.Tool)
-	line("input", "%s", cmp.Or(string(s.Input), s.Arguments))
+	line("input", "%s", cmp.Or(string(s.Input), s.Arguments, s.shellCommand()))
 	line("purpose", "%s", s.Description)
 	s.writeModel(line)
 	source := ""
@@ -272,6 +272,14 @@ func (s *shownCall) writeTo(w io.Writer) {
 	s.writeApproval(line)
 	s.writeResult(line)
 	s.writeProof(line)
+}
+
+// shellCommand returns the command of a shell call. For other tools, Command is only a summary.
+func (s *shownCall) shellCommand() string {
+	if wire.IsShell(s.Tool) {
+		return s.Command
+	}
+	return ""
 }
 
 func (s *shownCall) writeApproval(line lineFunc) {

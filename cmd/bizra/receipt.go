@@ -23,6 +23,8 @@ type receiptPrinter struct {
 	width int
 	brief bool              // one line for each accepted proof
 	names *strings.Replacer // replaces the names of an envelope's fields by those of options
+
+	advise func(*client.Receipt) string // adds to the message of a denial; may be nil
 }
 
 const (
@@ -101,12 +103,20 @@ func (p *receiptPrinter) writeReceipt(receipt *client.Receipt, proof *client.Pro
 	}
 
 	if !receipt.Accepted() {
-		line(gateHead(" ", "why"), p.names.Replace(receipt.Message))
+		line(gateHead(" ", "why"), p.why(receipt))
 	}
 	if !receipt.Accepted() && receipt.Index != nil {
 		line(gateHead(" ", "code"), receipt.Name+", "+receipt.Reason)
 	}
 	line(gateHead(" ", "finality"), finalityOf(receipt))
+}
+
+func (p *receiptPrinter) why(denial *client.Receipt) string {
+	text := strings.TrimSpace(p.names.Replace(denial.Message))
+	if p.advise != nil {
+		text += " " + p.advise(denial)
+	}
+	return strings.TrimSpace(text)
 }
 
 // gateHead returns the part of a receipt's line before its text.

@@ -119,7 +119,7 @@ offline.
 
 On a laptop, the same program guards agent CLIs such as Claude Code: it stops harmful commands before they run.`,
 		`  bizra dev                               # start four regions here; it prints commands to try
-  bizra session open s1 --key agent.key   # submit a signed proof; "session step" adds steps
+  bizra session step s1 --key agent.key --command ls   # submit a tool call as a signed proof
   bizra node --join MULTIADDR             # join a peer network
   bizra-sim --nodes 10000                 # simulate 10,000 nodes (a program of its own)
   bizra up                                # guard the agent CLIs of this machine`)

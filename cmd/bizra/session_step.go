@@ -161,9 +161,7 @@ func adviceInFlags() []string {
 	return []string{
 		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
 			"repeat the call with its id in data.approval instead.",
-		"To approve it, repeat the command with --approver-key and the key file of an operator; " +
-			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
-			"With --ask, it waits for `bizra approve` instead.",
+		"", // see [sessionStepOptions.approvalAdvice]
 
 		"Send data.input; as", "Leave out --texts none; as",
 		"data.input", "--args",
@@ -193,6 +191,10 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		return usagef("name the call with --command, or with --tool and --args; --to terminated ends the session")
 	}
 
+	if sub.person != nil {
+		sub.person.advise = func(r *client.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
+	}
+
 	switch {
 	case opts.ask:
 		action, err = sub.ask(cmd, action)
@@ -209,6 +211,44 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 		return err
 	}
 	return sub.Submit(cmd.Context(), p)
+}
+
+// rules returns the rules in force, or nil if the region does not respond.
+func (s *submission) rules() []effect.Rule {
+	analyzer, err := s.analyzer()
+	if err != nil {
+		return nil
+	}
+	return analyzer.policy.Rules
+}
+
+// approvalAdvice says how a denied call can get its approval. It returns "" if the receipt says enough.
+func (opts *sessionStepOptions) approvalAdvice(receipt *client.Receipt, rules []effect.Rule) string {
+	if receipt.Ruling == nil || !strings.HasPrefix(receipt.Reason, "approval-") {
+		return ""
+	}
+
+	approver := ""
+	if i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == receipt.Ruling.Rule }); i >= 0 {
+		if team := rules[i].ApproverTeam(); team != "" {
+			approver = "an approver of team " + team
+		} else if rules[i].By == effect.ByOwner {
+			approver = "an approver of the agent's owner"
+		}
+	}
+
+	switch {
+	case approver != "" && !opts.ask:
+		return "It needs " + approver + ", not an operator: repeat the command with --ask."
+	case receipt.Reason != outcome.ReasonApprovalNeeded:
+		return ""
+	case opts.ask:
+		return "It waits until " + cmp.Or(approver, "a person") + " runs `bizra approve`. Then repeat the command."
+	default:
+		return "To approve it, repeat the command with --approver-key and the key file of an operator; " +
+			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
+			"With --ask, it waits for `bizra approve` instead."
+	}
 }
 
 func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" || opts.approve }

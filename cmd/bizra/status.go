@@ -66,6 +66,10 @@ func whyNothingRuns(home userdir.Dir) error {
 	return userdir.ErrNotSetUp
 }
 
+func breakerText(agent string) string {
+	return fmt.Sprintf("open for %s; to close it: bizra agent reset %s", visible(agent), format.Shell(visible(agent)))
+}
+
 func printStatus(out io.Writer, status *client.Status) {
 	ready := "ready"
 	switch {
@@ -95,8 +99,8 @@ func printStatus(out io.Writer, status *client.Status) {
 
 	printRaft(columns, status)
 	printLedger(columns, status)
-	if status.OpenBreakers > 0 {
-		fmt.Fprintf(columns, "breaker\topen for %s\n", format.Count(status.OpenBreakers, "agent", "agents"))
+	for _, name := range status.OpenBreakers {
+		fmt.Fprintf(columns, "breaker\t%s\n", breakerText(name))
 	}
 
 	for _, machine := range status.Gaps {

@@ -60,7 +60,7 @@ func TestStatusOfANodeInTrouble(t *testing.T) {
 		}, "NOT READY: it catches up"},
 		"not started":         {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
 		"receives a snapshot": {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
-		"breakers are open":   {func(s *client.Status) { s.OpenBreakers = 2 }, "open for 2 agents"},
+		"breakers are open":   {func(s *client.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
 		"too little space": {func(s *client.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeBytes = 1 << 20

@@ -54,8 +54,9 @@ erases it with "bizra ledger erase". With --texts none, the text is not sent. Wi
 the envelope, and nobody can ever erase it.
 
 A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
-sends up to 512 in one request. If one is denied, it signs the later ones again, on the last accepted step.
---sign-only signs them as if all were accepted. Submit its output within two minutes.
+sends up to 512 in one request. If one is denied, it signs the later ones again, on the last accepted step. The next
+one takes over its "previous" and "tier", and the result of a denied call is dropped.
+--sign-only signs the steps as if all were accepted. Submit its output within two minutes.
 
 With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
 In a tree of federations, --wait root waits until anchors lead from the entry to the root.

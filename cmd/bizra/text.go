@@ -1,14 +1,17 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/service/rulebook"
 )
 
 // shownText is a text in the output of `bizra log show --texts --json`.
@@ -70,7 +73,7 @@ of a node's home, are not erased.`,
 
 	opts.addNodeFlag(cmd)
 	opts.addOperatorFlags(cmd)
-	cmd.Flags().StringVar(&opts.session, "session", "", "erase all texts of this session")
+	cmd.Flags().StringVar(&opts.session, "session", "", `erase all texts of the session with this id in "bizra log show"`)
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of this one agent; a laptop has several")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
 	return cmd
@@ -83,6 +86,18 @@ func (opts *textEraseOptions) run(cmd *cobra.Command, region *client.Client, arg
 		return usagef("name either texts by their SHA-256, or a session with --session, or an agent with --agent")
 	}
 	e.Reason = opts.reason
+
+	if err := opts.defaultToApprover(opts.contextName()); err != nil {
+		return err
+	}
+	if opts.session != "" {
+		return opts.eraseSession(cmd, region, operate.Erase(e))
+	}
+	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
+		return usagef("--agent takes one agent_id, and %s is a name: erase each of %s",
+			opts.agent, visible(strings.Join(ids, ", ")))
+	}
+
 	if err := opts.asOperator(cmd, region, operate.Erase(e), "the texts are being erased"); err != nil {
 		return err
 	}
@@ -92,4 +107,44 @@ func (opts *textEraseOptions) run(cmd *cobra.Command, region *client.Client, arg
 			"`bizra agent list` shows them.\n", opts.agent)
 	}
 	return nil
+}
+
+// eraseSession also reports a mistyped id, which the region accepts. It gives the order in any case, because texts can
+// outlast the entries that a node lists.
+func (opts *textEraseOptions) eraseSession(cmd *cobra.Command, region *client.Client, order operate.Action) error {
+	listed, err := region.Entries(cmd.Context(), client.EntryQuery{Session: opts.session, Limit: 1}, opts.token)
+	if err == nil && len(listed.Entries) > 0 {
+		return opts.asOperator(cmd, region, order, "the texts are being erased")
+	}
+
+	isUnknown := err == nil && listed.Behind == nil
+	if err := opts.asOperator(cmd, region, order, "the order is recorded"); err != nil {
+		return err
+	}
+
+	const advice = "`bizra log show` prints the exact id of a call's session"
+	if isUnknown {
+		return fmt.Errorf("the region lists no entry of session %q, so probably nothing was erased: %s",
+			opts.session, advice)
+	}
+	note(cmd, "The node did not say whether this session exists: %s.", advice)
+	return nil
+}
+
+// instancesOf returns the ids of the agents that share a name, unless the name is an agent_id itself.
+func instancesOf(ctx context.Context, region *client.Client, name string) (ids []string) {
+	if name == "" {
+		return nil
+	}
+
+	agents, _ := rulebook.Agents(ctx, region) // the region denies an unknown agent_id in any case
+	for i := range agents {
+		switch name {
+		case agents[i].AgentID:
+			return nil
+		case agents[i].Name:
+			ids = append(ids, agents[i].AgentID)
+		}
+	}
+	return ids
 }

@@ -15,7 +15,7 @@ func BreakerRule() effect.Rule {
 		Name:     BreakerRuleName,
 		Decision: effect.Ask,
 		Message: "The agent's circuit breaker is open after many denied calls. It closes once they have stopped " +
-			"for a while, or when an operator runs `bizra agent reset`.",
+			"for a while, or when an operator runs `bizra agent reset AGENT`; `bizra status` names the agent.",
 	}
 }
 

@@ -112,7 +112,7 @@ func (rp *Reporter) RegisterGauges(
 		"When the region's clock will have caught up with log time, in seconds since 1970; 0 if it has.",
 		measure(rp.logTimeAhead, func(l wire.LedgerStatus) int64 { return l.AheadUntil.Time().Unix() }))
 	set.GaugeFunc("fsm_breakers_open", "Open circuit breakers. The instances of an agent share one.",
-		measure(rp.openBreakers, func(count int) int64 { return int64(count) }))
+		measure(rp.openBreakers, func(names []string) int64 { return int64(len(names)) }))
 	set.GaugeFunc("fsm_record_gaps",
 		"Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
 		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))

@@ -107,12 +107,12 @@ func (d nodeNames) voter(id, suffrage string) wire.VoterStatus {
 	}
 }
 
-func (rp *Reporter) openBreakers() (count int, err error) {
+func (rp *Reporter) openBreakers() (names []string, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
-		count, err = v.OpenBreakers(rp.Wall().UnixMilli())
+		names, err = v.OpenBreakers(rp.Wall().UnixMilli())
 		return err
 	})
-	return count, err
+	return names, err
 }
 
 // recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to

@@ -35,7 +35,7 @@ func Gates() []Gate {
 // Title returns the gate's name for people.
 func (g Gate) Title() string {
 	return map[Gate]string{
-		GateProof:   "Signature",
+		GateProof:   "Envelope",
 		GateClaims:  "Claims",
 		GateFATE:    "FATE",
 		GateStep:    "Session",

@@ -187,6 +187,10 @@ func TestTheGuardEnforcesTheBreaker(t *testing.T) {
 		t.Errorf("under an open breaker, a memory does not wait (%v)", err)
 	}
 
+	if open := h.Outbox().OpenBreakers(t.Context()); len(open) != 1 || open[0] != h.AgentID(bot) {
+		t.Errorf("the open breakers are %q, want that of %s", open, h.AgentID(bot))
+	}
+
 	held := h.Before(t.Context(), command(t, "make"))
 	if held.Verdict != effect.Deny || held.Rule != fate.BreakerRuleName {
 		t.Fatalf("under an open breaker, a change gets %+v, want that it waits", held)

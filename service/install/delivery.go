@@ -55,6 +55,10 @@ func (s *Status) Delivery(now time.Time) doctor.Finding {
 	case waited > deliverySlow:
 		return finding(late, waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),
 			"none is lost, and the region answers; check again whether the number shrinks")
+	case len(s.OpenBreakers) > 0:
+		agent := s.OpenBreakers[0]
+		return finding(doctor.Warning, "they reach region "+s.Region+", which has opened the circuit breaker of "+agent,
+			"check its denied calls with `bizra log`, then run `bizra agent reset "+agent+"`")
 	default:
 		return finding(doctor.OK, "they reach region "+s.Region, "")
 	}

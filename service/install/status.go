@@ -52,6 +52,8 @@ type Status struct {
 	Oldest     *outbox.Unsent    `json:"oldest_unsent,omitempty"`
 	// Refused counts the records that the region did not take in full.
 	Refused int `json:"refused"`
+	// OpenBreakers has the ids of the agents whose circuit breaker is open.
+	OpenBreakers []string `json:"open_breakers,omitempty"`
 	// Denied says why all calls of an agent are denied, by agent_id.
 	Denied  map[string]string `json:"denied,omitempty"`
 	Waiting int               `json:"waiting"` // calls that wait for an approval
@@ -182,6 +184,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 	s.Unsent = len(of.Unsent)
 	s.Refused = of.Rejected
 	s.Denied = of.Denied
+	s.OpenBreakers = governor.Outbox().OpenBreakers(ctx)
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
 	s.Unproven = of.Unproven

@@ -4,11 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/homefile"
+	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/service/store"
 )
 
@@ -33,6 +36,18 @@ func (o *Outbox) BreakerOpen(agentID string) bool {
 	var closes time.Time
 	found, _ := homefile.ReadJSON(o.breakerPath(agentID), &closes) // the next receipt replaces a damaged file
 	return found && time.Now().Before(closes)
+}
+
+// OpenBreakers returns the ids of this machine's agents whose circuit breaker is open.
+func (o *Outbox) OpenBreakers(ctx context.Context) (agentIDs []string) {
+	for _, key := range o.settings.Glob(settings.DirKeys, "*.key") {
+		agentID := strings.TrimSuffix(filepath.Base(key), ".key")
+		o.RefreshBreaker(ctx, agentID)
+		if o.BreakerOpen(agentID) {
+			agentIDs = append(agentIDs, agentID)
+		}
+	}
+	return agentIDs
 }
 
 // RefreshBreaker asks the region about an open breaker, because an operator may have reset it.

@@ -46,6 +46,12 @@ func (r *Row) addWait(entry *fsm.Entry, claimed string) {
 	r.Awaits = cmp.Or(r.Request, claimed)
 	r.Approve = wire.ShortID(r.Request)
 
+	// The call needs an approval, but has asked nobody.
+	if r.Awaits == "" {
+		r.Decision = wire.CallDenied
+		return
+	}
+
 	// The wait begins with the entry, whatever time the agent claims for its call.
 	r.Expires = timeText(time.UnixMilli(entry.ClockMillis()).Add(waitingFor))
 	if ruling := entry.Outcome.Ruling; ruling != nil && ruling.Expires != 0 {

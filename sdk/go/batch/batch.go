@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -45,9 +46,10 @@ type Batch struct {
 
 	read     *client.Context // from the region; nil until it is needed
 	chains   map[string]*chain
-	items    []*item    // not reported yet, in order; all are steps of chains, or none is
-	failed   *ItemError // first step that could not be signed
-	broken   error      // why results could not be got or reported
+	denials  map[string]*denial // of the sessions whose latest step was not accepted
+	items    []*item            // not reported yet, in order; all are steps of chains, or none is
+	failed   *ItemError         // first step that could not be signed
+	broken   error              // why results could not be got or reported
 	added    int
 	reported int
 }
@@ -61,6 +63,28 @@ type item struct {
 	step   *client.Payload // nil unless it is signed in a chain
 	cured  bool            // it was signed again once, under a newer policy
 	done   bool
+
+	effects []effect.Effect // that [client.Sender.Effects] returned
+	derived bool
+}
+
+// sender returns a sender that derives the step's effects only once, because that may search the disk.
+func (it *item) sender(sender client.Sender) client.Sender {
+	derive := sender.Effects
+	if derive == nil {
+		return sender
+	}
+
+	sender.Effects = func(
+		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+	) (_ []effect.Effect, err error) {
+		if !it.derived {
+			it.effects, err = derive(tool, input, labels, tools)
+			it.derived = err == nil
+		}
+		return it.effects, err
+	}
+	return sender
 }
 
 // AddSigned adds a signed envelope, which is sent unchanged.
@@ -87,7 +111,7 @@ func (b *Batch) Add(ctx context.Context, p *client.Payload) error {
 		return errors.New("the payload has neither state_hash nor data.session: add one of them")
 	}
 
-	proof, err := b.complete(ctx, p)
+	proof, err := b.complete(ctx, p, b.Sender)
 	if err != nil {
 		return err
 	}
@@ -183,7 +207,7 @@ func (b *Batch) Flush(ctx context.Context) error {
 // signed.
 func (b *Batch) sign(ctx context.Context) {
 	b.items = slices.DeleteFunc(b.items, func(it *item) bool {
-		if it.Submission != nil {
+		if it.Submission != nil || it.done {
 			return false
 		}
 		if b.failed != nil && it.number > b.failed.Number {
@@ -199,12 +223,15 @@ func (b *Batch) sign(ctx context.Context) {
 }
 
 // signStep signs a step at the end of its session's chain. If the chain has no room, the step stays unsigned.
-func (b *Batch) signStep(ctx context.Context, it *item) error {
+func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 	steps := b.chainOf(it.step.Session())
 	if steps.Outdated() {
 		steps.Reset(client.Tip{})
 	}
-	if steps.Room() == 0 {
+
+	// Denials come in runs, and each one would waste all steps that were signed ahead of it.
+	denied := b.denials[it.step.Session()]
+	if steps.Room() == 0 || (denied != nil && len(steps.Pending()) > 0) {
 		return nil
 	}
 	if it.step.Builds() && steps.Ahead().Head == "" {
@@ -221,7 +248,19 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 	}
 
 	step := client.Step[*item]{ID: it, Payload: it.step}
-	link, err := steps.Sign(step, func(p *client.Payload) (*client.Proof, error) { return b.complete(ctx, p) })
+	if denied != nil {
+		if problem := denied.obstacle(it.step, steps.Ahead()); problem != nil {
+			it.ProofResult = client.ProofResult{Problem: problem}
+			it.done = true
+			return nil
+		}
+		if step.Payload, err = denied.rebase(it.step, steps.Ahead()); err != nil {
+			return err
+		}
+	}
+
+	sender := it.sender(b.Sender)
+	link, err := steps.Sign(step, func(p *client.Payload) (*client.Proof, error) { return b.complete(ctx, p, sender) })
 	it.Submission = link.Submission
 
 	// With SignOnly no receipt comes, so the chain goes on as if the step were accepted.
@@ -231,7 +270,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) error {
 	return err
 }
 
-func (b *Batch) complete(ctx context.Context, p *client.Payload) (*client.Proof, error) {
+func (b *Batch) complete(ctx context.Context, p *client.Payload, sender client.Sender) (*client.Proof, error) {
 	// Guarded agents may run `bizra submit`, which knows no projects.
 	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
 		return nil, fmt.Errorf("%s is not signed here: use `bizra memory`, its tools for agents, or an SDK", p.Action)
@@ -240,7 +279,7 @@ func (b *Batch) complete(ctx context.Context, p *client.Payload) (*client.Proof,
 	if err != nil {
 		return nil, err
 	}
-	return client.Complete(p, b.Sender, known)
+	return client.Complete(p, sender, known)
 }
 
 func (b *Batch) context(ctx context.Context) (client.Context, error) {
@@ -298,7 +337,10 @@ func (b *Batch) send(ctx context.Context) error {
 // settle finds the steps of a session whose results are not their own, and has them sent or signed again.
 func (b *Batch) settle(session string, results []client.ProofResult) {
 	var undecided *client.ProofResult // of the first step that the region did not decide
-	for _, settled := range b.chains[session].Take(results, time.Now()) {
+	repeats := false                  // an earlier step is sent or signed again
+
+	steps := b.chains[session]
+	for _, settled := range steps.Take(results, time.Now()) {
 		it := settled.ID
 		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.cured
 
@@ -313,15 +355,22 @@ func (b *Batch) settle(session string, results []client.ProofResult) {
 		case settled.Status == client.Undecided && undecided.Problem != nil:
 			// The earlier step's problem explains more than this step's own refusal.
 			it.ProofResult = *undecided
-		case settled.Status == client.Dead && settled.Follows:
-			// The parent made no node. Sign the step again, on the last accepted one.
+		case settled.Status == client.Dead && settled.Follows, settled.Status == client.Invalid && repeats:
+			// The parent made no node. Sign the step again, on the last accepted one. An invalid step waits for its
+			// turn too, because it has the result of the call before it.
 			it.Submission = nil
 			it.done = false
 		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
 			it.Submission = nil
 			it.done = false
 			it.cured = true
+			it.derived = false
 			b.read = nil
+		}
+
+		repeats = repeats || !it.done
+		if !repeats {
+			b.noteResult(it, steps.Tip())
 		}
 	}
 }

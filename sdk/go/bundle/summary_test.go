@@ -17,7 +17,7 @@ func TestAStepIsToldWithItsTexts(t *testing.T) {
 		want      string
 	}{
 		{`{"command":"go test ./..."}`, true, `run "go test ./..."` + session},
-		{`{"command":"go test ./..."}`, false, "run" + session + "; `bizra bundle --texts` adds its texts"},
+		{`{"command":"go test ./..."}`, false, "run" + session + "; `bizra bundle --texts` adds its texts, unless they were private or are erased"},
 		{`{"command":"ls","cwd":"/"}`, true, `run "{\"command\":\"ls\",\"cwd\":\"/\"}"` + session},
 		{`{"command":"rm","command":"ls"}`, true, `run "{\"command\":\"rm\",\"command\":\"ls\"}"` + session},
 		{`{"digest":"ab","ref":"c"}`, true, "run, whose input stayed on the agent's machine" + session},

@@ -196,8 +196,7 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 		call := &calls[i]
 		c.addReason(ctx, call, token)
 
-		staysOnMachine := call.Host != "" && call.Request == ""
-		if call.Command != "" || call.Digest == "" || staysOnMachine {
+		if call.Command != "" || call.Digest == "" {
 			continue
 		}
 
@@ -208,7 +207,12 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 		if err != nil || entry.Sent == nil {
 			return
 		}
-		addSent(call, entry.Sent)
+
+		// A machine that keeps its input private signs a keyed digest in its place.
+		staysOnMachine := call.Host != "" && call.Request == "" && entry.Analysis == nil
+		if !staysOnMachine {
+			addSent(call, entry.Sent)
+		}
 	}
 }
 

@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -134,7 +137,7 @@ func TestBatchRequests(t *testing.T) {
 			lines: []string{
 				open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing"),
 			},
-			requests: []int{5, 2}, outcomes: "+-+++",
+			requests: []int{5, 1, 1}, outcomes: "+-+++",
 		},
 		"a session that exists is continued": {
 			lines:    []string{open("a"), open("a"), step("a", "active")},
@@ -196,5 +199,64 @@ func TestSlowInput(t *testing.T) {
 	in := io.MultiReader(strings.NewReader(open("a")), strings.NewReader(step("a", "active")))
 	if err := b.Read(t.Context(), in, noProgress); err != nil || !slices.Equal(r.requests, []int{1, 1}) || r.outcomes != "++" {
 		t.Errorf("requests of %v proofs with the outcomes %s: %v", r.requests, r.outcomes, err)
+	}
+}
+
+func TestBatchKeepsResultsWithTheirCalls(t *testing.T) {
+	const (
+		call    = `"tool":"look"`
+		denied  = `"tool":"look","effects":[{"does":"send","what":"money","where":"remote"}]`
+		invalid = `"tool":"look","nonsense":1`
+		end     = `"to":"terminated"`
+		done    = `,"previous":"done"`
+		failed  = `,"previous":"failed"`
+	)
+	for name, c := range map[string]struct {
+		steps []string
+		want  string // previous and tier of each accepted step
+	}{
+		"one denial":        {[]string{call, denied + failed, end + done}, "[][failed]"},
+		"two denials":       {[]string{call, denied + failed, denied + done, call + done, end + done}, "[][failed][done]"},
+		"no result":         {[]string{call, denied, end + done}, "[][]"},
+		"a result by to":    {[]string{call, denied, `"to":"validated"`, end}, "[][]"},
+		"a tier":            {[]string{denied + `,"tier":"nano"`, call + done}, "[nano]"},
+		"an invalid tier":   {[]string{call + `,"tier":"huge"`, call}, "[]"},
+		"an invalid step":   {[]string{denied, call, invalid + failed, end + done}, "[][failed]"},
+		"no call is denied": {[]string{call, end + `,"nonsense":1`, end + done}, "[][done]"},
+	} {
+		for _, slowly := range []bool{false, true} {
+			got := ""
+			b, _ := newBatch(t)
+			b.Report = func(result batch.Result) error {
+				if result.Err() == nil {
+					env, _ := pci.Inspect(result.Submission)
+					got += "[" + env.Payload.Data.At("previous").String() + env.Payload.Data.At("tier").String() + "]"
+				}
+				return nil
+			}
+
+			var in io.Reader = strings.NewReader(`{"session":"a",` + strings.Join(c.steps, `}{"session":"a",`) + "}")
+			if slowly {
+				in = iotest.OneByteReader(in)
+			}
+			if err := b.Read(t.Context(), in, noProgress); err != nil || got != c.want {
+				t.Errorf("%s, slowly %v: recorded %s, %v; want %s", name, slowly, got, err, c.want)
+			}
+		}
+	}
+}
+
+func TestBatchOfDenialsTakesLinearWork(t *testing.T) {
+	b, r := newBatch(t)
+	derived := 0
+	b.Sender.Effects = func(string, pci.Value, map[string][]string, effect.Declarations) ([]effect.Effect, error) {
+		derived++
+		return []effect.Effect{{Does: "send", What: "money", Where: "remote"}}, nil
+	}
+
+	lines := strings.Repeat(`{"session":"a","tool":"look"}`, 4)
+	err := b.Read(t.Context(), strings.NewReader(lines), noProgress)
+	if err != nil || derived != 4 || !slices.Equal(r.requests, []int{4, 1, 1, 1}) || r.outcomes != "----" {
+		t.Errorf("%d derivations, requests of %v proofs, outcomes %s: %v", derived, r.requests, r.outcomes, err)
 	}
 }

@@ -121,3 +121,11 @@ def test_misuse(client):
         think(AsyncClient(Key()), start, Mock(), key=str)
     with pytest.raises(ValueError, match="is computing"):
         think(client, client.call(start, "work"), Mock(), key=str)
+
+
+def test_rules_can_name_every_call(client):
+    submitted = submissions(client)
+    think(client, client.open(), lambda _: "a", key=str)
+
+    steps = [line.get("proof", line)["payload"]["data"] for line in submitted()]
+    assert {step["tool"] for step in steps if "tool" in step} == {"think"}

@@ -326,5 +326,5 @@ func Wasted(t *wire.Trace) string {
 	}
 
 	calls := format.Count(t.Total.Calls, "call", "calls")
-	return fmt.Sprintf("%d of %s failed, repeated or reverted.", t.Total.Wasted, calls)
+	return fmt.Sprintf("%d of %s failed, repeated or reverted, as far as the agent reported it.", t.Total.Wasted, calls)
 }

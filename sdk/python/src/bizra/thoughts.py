@@ -205,9 +205,9 @@ class _Search(Generic[T]):
         if best:
             self.end(self.start, summary)
 
-        # The conclusion is a call of its own, so that it has a row on the session's page, which shows only its name.
+        # The conclusion is a call of its own, so that it has a row on the session's page.
         if self.calls_left:
-            tip = self.client.call(tip, summary, description="choose the best thought")
+            tip = self.client.call(tip, "think", description=summary)
             tip = self.client.step(tip, "validated", "the Ihsan of the search", observation=ihsan)
         tip = self.client.step(tip, "committed" if converged else "suspended", summary)
         return Conclusion(thought, converged, ihsan, self.thoughts, votes, tip)
