@@ -73,7 +73,7 @@ of a node's home, are not erased.`,
 
 	opts.addNodeFlag(cmd)
 	opts.addOperatorFlags(cmd)
-	cmd.Flags().StringVar(&opts.session, "session", "", `erase all texts of the session with this id in "bizra log show"`)
+	cmd.Flags().StringVar(&opts.session, "session", "", "erase all texts of the session with this exact id")
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of this one agent; a laptop has several")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
 	return cmd
