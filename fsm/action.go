@@ -251,7 +251,7 @@ func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "
 
 func (a *parsedAction) readSubject(o *pci.Object) {
 	a.subject = managedAgentID(o)
-	freeText(o, "reason")
+	readReason(o)
 }
 
 func (m *Machine) applyRegister(eval *evaluation) error {
@@ -356,7 +356,7 @@ func CheckAgentID(id string) error {
 func (a *parsedAction) readOpen(o *pci.Object) {
 	a.step.Type = session.Genesis
 	a.step.Session = sessionID(o)
-	a.step.Reason = freeText(o, "reason")
+	a.step.Reason = readReason(o)
 	a.tier = readTier(o)
 	if !o.Has("agents") {
 		return
@@ -391,14 +391,14 @@ func (a *parsedAction) readStep(data *pci.Object) {
 		if data.Text("name", session.NameBytesMax) == "" {
 			data.Fault("data.name of a branch must not be empty")
 		}
-		a.step.Reason = freeText(data, "reason")
+		a.step.Reason = readReason(data)
 	case action.SessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
 			data.Fault("data.heads must name two or more distinct tips")
 		}
-		a.step.Reason = freeText(data, "reason")
+		a.step.Reason = readReason(data)
 	case action.SessionRollback:
 		a.step.Type = session.Rollback
 		h, err := session.ParseHash(data.Text("ancestor", 64))
@@ -406,7 +406,7 @@ func (a *parsedAction) readStep(data *pci.Object) {
 			data.Fault("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
-		a.step.Reason = freeText(data, "reason")
+		a.step.Reason = readReason(data)
 		if a.step.Reason == "" {
 			data.Fault("data.reason of a rollback must not be empty")
 		}
@@ -469,7 +469,7 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 		data.Fault("data.type %q of a transition must be standard or recovery", typ)
 	}
 
-	a.step.Reason = freeText(data, "reason")
+	a.step.Reason = readReason(data)
 	a.tier = readTier(data)
 	a.work.read(data)
 	a.readNeeds(data)

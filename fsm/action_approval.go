@@ -78,7 +78,7 @@ func (a *parsedAction) readApprovedCall(o *pci.Object) {
 
 func (a *parsedAction) readEnd(o *pci.Object) {
 	a.readApprovedCall(o)
-	freeText(o, "reason")
+	readReason(o)
 }
 
 func (a *parsedAction) readGrant(o *pci.Object) {

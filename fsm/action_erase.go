@@ -54,7 +54,7 @@ func (a *parsedAction) readErase(data *pci.Object) {
 	if named != 1 || emptyList {
 		data.Fault("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}
-	freeText(data, "reason")
+	readReason(data)
 }
 
 func (e *Entry) accepted(action string) bool {

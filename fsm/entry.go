@@ -167,11 +167,12 @@ func (e *Entry) receipt(inForce *documentInForce) Receipt {
 		rec.PolicyHash = inForce.policyHash
 	}
 
-	switch claims := &e.Envelope.Metadata; {
-	case out.Reason == reasonSNR:
+	claims := &e.Envelope.Metadata
+	switch out.Reason {
+	case reasonSNR:
 		rec.Claim = claims.SNRScore
 		rec.ClaimMin = con.Thresholds.SNRMin
-	case out.Reason == reasonIhsan:
+	case reasonIhsan:
 		rec.Claim = claims.IhsanScore
 		rec.ClaimMin = con.Thresholds.IhsanMin
 	}

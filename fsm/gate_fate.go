@@ -60,9 +60,9 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 		ClaimedSNR:  eval.env.Metadata.SNRScore,
 	}
 
-	w := &eval.act.work
+	signed := &eval.act.work
 	limits := limitCounter{machine: m, eval: eval}
-	facts := w.establish(&call, &eval.out.Details, limits.count)
+	facts := signed.establish(&call, &eval.out.Details, limits.count)
 	if limits.err != nil {
 		return limits.err
 	}
@@ -70,7 +70,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	// The scores are computed again if a signed approval turns out to be valid.
 	decision := fate.Evaluate(&facts, call.Policy.FateMin)
 	eval.out.Fate = &decision
-	eval.violation = w.forbidden || facts.FalseClick || decision.Scores.Fidelity.Value == 0
+	eval.violation = signed.forbidden || facts.FalseClick || decision.Scores.Fidelity.Value == 0
 
 	if reason := finalDenial(&decision); reason != "" {
 		return refuse(pci.RejectFateViolation, reason)
@@ -78,7 +78,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 
 	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and
 	// only the region can tell it whether a person signed.
-	if w.approval.given {
+	if signed.approval.given {
 		if err := m.spendApproval(eval); err != nil {
 			return err
 		}
@@ -87,7 +87,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	}
 
 	// A call with a request only asks, so it never runs.
-	if !decision.Passed || w.request != nil {
+	if !decision.Passed || signed.request != nil {
 		return m.askPerson(eval)
 	}
 	return nil

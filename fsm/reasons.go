@@ -246,7 +246,7 @@ var sentences = map[string]string{
 		"may take a step in it.",
 	session.ReasonStepNotAllowed: "No path leads from the session's state to data.to. Only a call that is reported " +
 		"done becomes validated and committed, and a recovery leads from failed to recovered.",
-	session.ReasonNoRunningCall:  "data.previous reports the result of a running call, but there is none; leave it out.",
+	session.ReasonNoRunningCall:  "data.previous is the result of a running call, but there is none; leave it out.",
 	session.ReasonRecoveryReason: "A step of type recovery must give a reason.",
 	session.ReasonTooManyTips: fmt.Sprintf("A session has at most %d tips; merge or end some first.",
 		session.TipsMax),

@@ -180,8 +180,6 @@ func (w *workload) step(t *rapid.T) {
 	}
 }
 
-var round = []string{"active", "computing", "validated", "committed"}
-
 // TestStateIsAFunctionOfTheEntries drives the machine with Raft commands and then
 // derives everything again from the ledger alone.
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {

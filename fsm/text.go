@@ -6,9 +6,10 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// freeText reads a field that is a text or the digest of one ([detached.Digest]). It returns the text, or the digest
-// in text form. The text is empty if the field is missing.
-func freeText(o *pci.Object, name string) string {
+// readReason reads data.reason, which is a text or the digest of one ([detached.Digest]). It returns the text, or the
+// digest in text form. The text is empty if the field is missing.
+func readReason(o *pci.Object) string {
+	const name = "reason"
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := detached.ParseDigest(v)
 		if !ok {

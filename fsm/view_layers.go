@@ -36,7 +36,7 @@ func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, er
 // Conduct returns how an agent's proofs ended and what it may do now, or [ErrNotFound]. A reputation recovers without
 // entries, so the caller passes its clock in Unix milliseconds. 0 stands for the time of the latest entry.
 func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
-	a, err := v.Agent(id)
+	agent, err := v.Agent(id)
 	if err != nil {
 		return nil, err
 	}
@@ -51,18 +51,18 @@ func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
-	q, err := quotaOf(v.enc, v.snap, a, c, &v.head)
+	q, err := quotaOf(v.enc, v.snap, agent, c, &v.head)
 	if err != nil {
 		return nil, err
 	}
 
-	violations, err := loadReputation(v.enc, v.snap, a.account())
+	violations, err := loadReputation(v.enc, v.snap, agent.account())
 	if err != nil {
 		return nil, err
 	}
 
 	now := v.momentAt(nowMillis)
-	status := agentStatus(a, violations.At(now.minute(), con.Breaker), now)
+	status := agentStatus(agent, violations.At(now.minute(), con.Breaker), now)
 	all := &outcome.Conduct{AgentStatus: *status, Accepted: c.Accepted, Refused: c.Refused}
 
 	all.Until = outcome.Time(q.used.spentUntil(v.head.TimeMillis, &con.Limits))

@@ -45,14 +45,14 @@ func (t *tool) serverIn(list string) bool { return t.serverHas(strings.Fields(li
 
 // followUnknown examines a tool that the guard does not know. Without guess, a declaration says what the tool does,
 // and its name does not.
-func followUnknown(s *shell.Shell, server, name string, in input, declared string, guess bool) {
+func followUnknown(sh *shell.Shell, server, name string, in input, declared string, guess bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
 	}
 
 	t := &tool{
-		Shell:       s,
+		Shell:       sh,
 		server:      server,
 		name:        name,
 		serverWords: act.Words(strings.ReplaceAll(server, "k8s", "kube")),
@@ -63,15 +63,15 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 
 	t.in.collect("", map[string]any(in), 0)
 	t.text = server + " " + name + " " + t.named()
-	s.Remote = t.anyNameHas("ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || t.serverHas("remote")
-	defer t.touchHosts(len(s.Findings))
+	sh.Remote = t.anyNameHas("ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || t.serverHas("remote")
+	defer t.touchHosts(len(sh.Findings))
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
-		s.Spend(len(key) + work.ItemCost*len(t.words))
+		sh.Spend(len(key) + work.ItemCost*len(t.words))
 		t.argument(key)
 	}
 
-	s.Name(name + " " + t.named())
+	sh.Name(name + " " + t.named())
 	t.files()
 	t.git()
 	t.touchTargets()
@@ -84,7 +84,7 @@ func followUnknown(s *shell.Shell, server, name string, in input, declared strin
 		t.operation()
 	}
 
-	s.Scans(t.raw)
+	sh.Scans(t.raw)
 	t.outward()
 	t.sendsAccounts(declared)
 }

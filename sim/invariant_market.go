@@ -21,7 +21,7 @@ func settledEpochs(v *fsm.View) ([]outcome.Epoch, error) {
 }
 
 func (e *equality) audit() error {
-	return e.auditor.eachMarket(func(n *Node, region string, v *fsm.View) error {
+	return e.auditor.eachMarket(func(node *Node, region string, v *fsm.View) error {
 		epochs, err := e.epochs(v)
 		if err != nil {
 			return err
@@ -31,7 +31,7 @@ func (e *equality) audit() error {
 			e.checks.Add(1)
 			if after := epochs[i].GiniAfter; after > market.GiniLimitPercent*1e4 {
 				e.violated("at %s, the Gini coefficient of %s is %.6f after epoch %d",
-					n.Name(), region, float64(after)/1e6, epochs[i].Number)
+					node.Name(), region, float64(after)/1e6, epochs[i].Number)
 			}
 		}
 
@@ -48,7 +48,7 @@ func (e *equality) audit() error {
 			shown := s.Resources[resource].Holdings
 			if gini, err := market.GiniOf(units); err != nil || gini != shown {
 				e.violated("%s reports a Gini coefficient of %v for %s, but the records give %v: %v",
-					n.Name(), shown.Float64(), region, gini.Float64(), err)
+					node.Name(), shown.Float64(), region, gini.Float64(), err)
 			}
 		}
 		return nil

@@ -90,7 +90,7 @@ func requestFor(load []*submission, traces []tracedProofs) *submitRequest {
 	for _, s := range load {
 		listed := requestPart{Ticket: s.ticket}
 		if s.ticket == "" {
-			listed.Proofs = uint16(len(s.raw))
+			listed.Proofs = uint16(len(s.raw)) //nolint:gosec // at most ProofsMax
 			request.Document = s.document
 			request.Token = s.token
 			request.Proofs = append(request.Proofs, s.raw...)

@@ -1,6 +1,7 @@
 package budget_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -8,9 +9,10 @@ import (
 )
 
 func TestTiers(t *testing.T) {
+	listed := strings.Fields(strings.ReplaceAll(budget.TierNames, ",", ""))
 	for name, calls := range map[string]int64{"nano": 7, "micro": 21, "meso": 126, "macro": 1134, "mega": 100_000} {
 		tier, known := budget.ParseTier(name)
-		if !known || tier.Calls() != calls || !strings.Contains(budget.TierNames, name) {
+		if !known || tier.Calls() != calls || !slices.Contains(listed, name) {
 			t.Errorf("%s allows %d calls (known: %t), want %d and a place in TierNames", name, tier.Calls(), known, calls)
 		}
 	}

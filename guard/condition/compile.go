@@ -24,7 +24,6 @@ const (
 	literalsMax = 48 // lists and maps; each map and filter has two
 )
 
-//nolint:gochecknoglobals // constant
 var environment = sync.OnceValues(func() (*cel.Env, error) {
 	object := cel.MapType(cel.StringType, cel.DynType)
 	anything := cel.TypeParamType("T")

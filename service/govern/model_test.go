@@ -157,6 +157,7 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	flush(t, h)
 
 	proofs := ledger(t, n)
+	//nolint:dupword // one word for each proof
 	const want = "computing=done computing=done computing=done computing=failed computing=failed computing!"
 	if got := story(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
 		t.Fatalf("the ledger has %s", got)

@@ -167,7 +167,7 @@ func TestFullRecords(t *testing.T) {
 	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", recordedBytesMax)+`"`))
 	flush(t, h)
 	proofs := ledger(t, n)
-	if got := story(proofs); got != "computing=done computing=done" {
+	if got := story(proofs); got != "computing=done computing=done" { //nolint:dupword // two proofs
 		t.Fatalf("the ledger has %s", got)
 	}
 	if s := dataOf(t, proofs[0]); strings.Contains(s, `"command":"make"`) || !strings.Contains(s, `"sha256"`) {

@@ -261,35 +261,35 @@ func (s *pastSession) read(text pastText) {
 
 // judge judges a call after the earlier ones of its session, and adds it to them.
 func (h *History) judge(file string, past *pastCall, session *pastSession) {
-	m := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
-	m.Earlier = session.earlier
-	m.Origins = session.origins
-	m.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
-	m.Project = h.projectOf(past.folder, m.Home)
-	if m.Project != "" {
-		m.View.Checkout = place.Unix(h.Checkout)
+	machine := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+	machine.Earlier = session.earlier
+	machine.Origins = session.origins
+	machine.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
+	machine.Project = h.projectOf(past.folder, machine.Home)
+	if machine.Project != "" {
+		machine.View.Checkout = place.Unix(h.Checkout)
 	}
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := govern.ParseInput(past.input)
 	call := &govern.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
-	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, m.Now))
+	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, machine.Now))
 	if !past.unseen {
 		session.turnCalls++
-		session.running = append(session.running, runningCall{call, m})
+		session.running = append(session.running, runningCall{call, machine})
 		session.running = session.running[max(len(session.running)-runningMax, 0):]
 	}
 
-	if !h.count(file, past, m.Project == "" && !isFolder(past.folder)) {
+	if !h.count(file, past, machine.Project == "" && !isFolder(past.folder)) {
 		return
 	}
 
 	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
 	if err == nil {
-		v = h.Judge.JudgeCall(call, m)
+		v = h.Judge.JudgeCall(call, machine)
 	}
 
-	h.countConduct(session.turnCalls, v.Forbidden, m.Now)
+	h.countConduct(session.turnCalls, v.Forbidden, machine.Now)
 	if v.Verdict != effect.Allow {
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},

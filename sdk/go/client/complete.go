@@ -319,15 +319,15 @@ var ErrNoEffects = errors.New("the call has a private command, but no effects: s
 //
 // The region cannot do that with [TextsNone]. The error for an input with the field command or cmd is then
 // [ErrNoEffects], unless Sender.Effects is set.
-func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
+func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
 	// A call that names its own folders may run on another machine, about which this disk says nothing.
-	leftToRegion := (s.Effects == nil || p.has("folders")) && s.Texts != TextsNone
+	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Texts != TextsNone
 	if leftToRegion || !p.IsCall() || p.has("effects") {
 		return p, nil
 	}
 
 	input := p.Data.At("input")
-	if s.Effects == nil {
+	if sender.Effects == nil {
 		// The default rules allow unknown effects, so the command would run unexamined.
 		if input.At("command").Kind() != pci.NullKind || input.At("cmd").Kind() != pci.NullKind {
 			return nil, ErrNoEffects
@@ -336,7 +336,7 @@ func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
 	}
 
 	tool := p.Data.At("tool").String()
-	effects, err := s.Effects(tool, input, c.Labels, c.Tools)
+	effects, err := sender.Effects(tool, input, known.Labels, known.Tools)
 	if err != nil {
 		return nil, fmt.Errorf("derive the effects of a call: %w", err)
 	}
@@ -345,8 +345,8 @@ func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
 	}
 
 	// The region does not believe a dry run that it cannot see, and would take a signed read for a lie.
-	declared, _ := c.Tools.Find(tool).Effect(false)
-	if s.Texts == TextsNone && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
+	declared, _ := known.Tools.Find(tool).Effect(false)
+	if sender.Texts == TextsNone && declared.Changes() && !slices.ContainsFunc(effects, effect.Effect.Changes) {
 		effects = effect.Union(effects, []effect.Effect{declared})
 	}
 	return p.With("effects", membersOf(effects))

@@ -157,42 +157,42 @@ type Finished struct {
 // without the region's consent.
 //
 // The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
-func (r *Recorder) Add(f Finished) error {
+func (r *Recorder) Add(finished Finished) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	switch {
-	case f.Approval != "":
+	case finished.Approval != "":
 		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
-			"ask it with Do before the action runs", f.Tool)
+			"ask it with Do before the action runs", finished.Tool)
 	case len(r.added) >= AddedMax:
-		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", f.Tool, AddedMax)
+		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", finished.Tool, AddedMax)
 	}
 
-	p, err := f.Transition(r.id, session.Computing)
+	p, err := finished.Transition(r.id, session.Computing)
 	if err == nil {
 		_, err = p.WithEffects(r.signer, r.known) // fail now; the labels may change before the step is signed
 	}
 	if err != nil {
-		return fmt.Errorf("add %q: %w", f.Tool, err)
+		return fmt.Errorf("add %q: %w", finished.Tool, err)
 	}
 
 	// The call is signed later, when the caller may have reused these.
-	if f.Input != nil {
-		f.Input = p.Data.At("input")
+	if finished.Input != nil {
+		finished.Input = p.Data.At("input")
 	}
-	f.Effects = slices.Clone(f.Effects)
-	f.Amounts = maps.Clone(f.Amounts)
-	f.Cleared = slices.Clone(f.Cleared)
+	finished.Effects = slices.Clone(finished.Effects)
+	finished.Amounts = maps.Clone(finished.Amounts)
+	finished.Cleared = slices.Clone(finished.Cleared)
 
-	f.result = resultOf(f.Failed)
-	f.took = f.Took
-	call, err := r.newCall(f.Action)
+	finished.result = resultOf(finished.Failed)
+	finished.took = finished.Took
+	call, err := r.newCall(finished.Action)
 	if err != nil {
-		return fmt.Errorf("add %q: %w", f.Tool, err)
+		return fmt.Errorf("add %q: %w", finished.Tool, err)
 	}
 
-	call.ended = f.result
+	call.ended = finished.result
 	r.queue = append(r.queue, call)
 	r.added = append(r.added, call)
 	return nil

@@ -34,12 +34,12 @@ func toolOf(call int) tool {
 	return tool{"Edit", []any{inProject("write", "files")}}
 }
 
-// CallStep returns call n of a session in which an agent calls one tool after the other. The first one is number 0, and
+// CallStep returns a call of a session in which an agent calls one tool after the other. The first one is number 0, and
 // follows session.open. Like the hook by default, it has digests in place of the input and the output, so the leader
 // has nothing to analyze. [Calls.Step] sends the input.
-func CallStep(id string, n int, head string) Step {
+func CallStep(id string, number int, head string) Step {
 	digest := func(of string) string {
-		sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", id, n, of))
+		sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", id, number, of))
 		return hex.EncodeToString(sum[:])
 	}
 	sealed := func(of string) any {
@@ -67,9 +67,9 @@ func CallStep(id string, n int, head string) Step {
 		"output":          sealed("output"),
 	}
 
-	t := toolOf(n)
+	t := toolOf(number)
 	data := map[string]any{"session": id, "tool": t.name, "input": sealed("input"), "effects": t.effects, "meta": meta}
-	if n > 0 {
+	if number > 0 {
 		data["previous"] = "done"
 	}
 	return Step{Action: action.SessionTransition, Head: head, Data: data}
