@@ -66,12 +66,15 @@ func (r entryRow) Why() string {
 	return describe.Reason(r.Gate, r.Receipt.Message)
 }
 
-// Purpose returns the description of a call, or "" if the user or this node cannot read it.
-func (r entryRow) Purpose() string {
-	if r.Sent == nil || strings.HasPrefix(r.Sent.Description, "sha256:") {
+// Purpose returns the description of the row's call.
+func (r entryRow) Purpose() string { return purposeOf(r.Entry) }
+
+// purposeOf returns the description of a call, or "" if the user or this node cannot read it.
+func purposeOf(e *client.Entry) string {
+	if e.Sent == nil || strings.HasPrefix(e.Sent.Description, "sha256:") {
 		return ""
 	}
-	return r.Sent.Description
+	return e.Sent.Description
 }
 
 // Verb says that the agent did something, or only wanted to.

@@ -335,6 +335,9 @@ func (s *span) addUsage(claims *client.Claims) {
 	}
 }
 
+// Purpose returns the description of the row's call.
+func (s *span) Purpose() string { return purposeOf(s.Entry) }
+
 // ResultText returns the result of the row's call in words.
 func (s *span) ResultText() string { return describe.Result(s.Result) }
 
