@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import re
+import secrets
 import socket
 import subprocess
 import sys
@@ -143,7 +144,9 @@ def test_a_denied_call_is_replaced(ask: Ask, api: str, stream: bool) -> None:
 
 @pytest.fixture
 def agent_variables(gateway: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in variables(gateway, "framework", tmp_path).items():
+    # Each test has its own agent, because the denials of all tests together would open its circuit breaker.
+    agent = "framework-" + secrets.token_hex(4)
+    for name, value in variables(gateway, agent, tmp_path).items():
         monkeypatch.setenv(name, value)
 
 
