@@ -76,6 +76,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	head := submit(workload.OpenStep("a", "s"), true)
 	refund := workload.TransitionStep("s", "computing", head, "")
 	refund.Data["effects"] = []any{map[string]any{"does": "send", "what": "money", "where": "remote"}}
+	refund.Data["tool"] = "Bash" // the fidelity of an unknown tool is not measured
 	refund.Data["input"] = map[string]any{"command": "cat notes.txt"}
 	submit(refund, false)
 	head = submit(workload.TransitionStep("s", "computing", head, ""), true)

@@ -56,3 +56,13 @@ func TestACallLeavesTheInboxWhenItsBreakerCloses(t *testing.T) {
 		t.Errorf("the call has run, and its request is %q (%v), want none", request.State, err)
 	}
 }
+
+func TestAPaymentNeedsAnInputButNoArguments(t *testing.T) {
+	desk := deskWith(t, `{name: payments, ask: {what: money}}`)
+	home := desk.laptop()
+	wantFinalDenial(t, home, callOf(t, "refund_payment", "null"), "empty or unreadable")
+
+	id := wantWait(t, home, callOf(t, "refund_payment", "{}"), "")
+	desk.approve(home, id)
+	wantVerdict(t, home, "the approved payment", callOf(t, "refund_payment", "{}"), effect.Allow)
+}

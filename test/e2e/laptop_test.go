@@ -35,7 +35,12 @@ func (u *user) sdkCall(agent, tool string) string {
 		u.t.Fatal(err)
 	}
 
-	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Folder: u.home}
+	input, err := govern.ParseInput([]byte("{}")) // what the SDKs send for a tool without arguments
+	if err != nil {
+		u.t.Fatal(err)
+	}
+
+	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
 	if d := g.Before(u.t.Context(), call); d.Reason != "" {
 		return d.Reason
 	}
