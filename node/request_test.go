@@ -88,5 +88,11 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	succeed(err)
 	both := []any{call, fmt.Sprintf("%x", reasons[0].Sum())}
 	succeed(submit(operator.Sign(action.TextErase, map[string]any{"region": "a", "texts": both}, "")).Err())
+
+	// The receipt says only that the order is committed. The voter erases in the background.
+	check.Within(check.Patience, func() bool {
+		got, err := c.Request(t.Context(), "bot", call, bot.Key)
+		return err == nil && got.Text == "" && got.Reason == ""
+	})
 	read(outcome.RequestRejected, "", "")
 }
