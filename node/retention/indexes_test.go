@@ -92,8 +92,8 @@ func (v textVoter) call(count int, words string) {
 
 	text, digest := v.detach(words)
 	for i, opened := range v.accept(proofs...) {
-		data := fsmtest.Transition(opened.Session, "computing", "effects", []any{},
-			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "notes": digest})
+		data := fsmtest.Transition(opened.Session, "computing", "tool", "Bash", "effects", []any{},
+			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "description": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
 		proofs[i] = detached.Join(step.Canonical(), []detached.Text{text})
 	}

@@ -44,11 +44,14 @@ func TestAContainerFollowsItsOperators(t *testing.T) {
 	region.adopt("rules: [{name: off, deny: {tool: refund}}]")
 	line := region.invite("pods")
 
+	input, err := govern.ParseInput([]byte(`{"order":7}`))
+	must(t, err)
+
 	wantRule := func(when, want string) {
 		t.Helper()
 		process := openWith(t, line)
 		run(t, process, when)
-		decision := process.Before(t.Context(), &govern.Call{Agent: "bot", Session: when, Tool: "refund"})
+		decision := process.Before(t.Context(), &govern.Call{Agent: "bot", Session: when, Tool: "refund", Input: input})
 		if decision.Rule != want || (decision.Verdict == effect.Allow) != (want == "") {
 			t.Errorf("%s, a refund gets %+v, want the rule %q", when, decision, want)
 		}

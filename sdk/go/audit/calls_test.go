@@ -33,7 +33,7 @@ func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	t.Helper()
 	text := detached.Text{Text: `{"command":"rm -rf /"}`}
 	digest, _ := text.Digest()
-	data := map[string]any{"session": id, "tool": "Bash", "input": digest.Fields()}
+	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
 	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
 
 	found := analysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []detached.Text{text})
