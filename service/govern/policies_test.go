@@ -76,6 +76,10 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 
 func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict, string) {
 	t.Helper()
+	if c.Args == nil {
+		c.Args = map[string]any{} // as the SDKs send it
+	}
+
 	args := strings.ReplaceAll(string(homefile.Marshal(c.Args)),
 		"AN_INVENTED_GITHUB_TOKEN", "ghp_"+"k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT")
 	call := callOfTool(t, id, c.Tool, args)

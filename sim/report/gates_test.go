@@ -18,7 +18,7 @@ func TestRefusalsHaveTheGatesOfTheLedger(t *testing.T) {
 			"REJECT_QUOTA": 6,
 		},
 	}
-	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Signature 9} {FATE 3} {Session 5} {Budget 1} {REJECT_QUOTA 6}]"; got != want {
+	if got, want := fmt.Sprint(r.refusalsByGate()), "[{Envelope 9} {FATE 3} {Session 5} {Budget 1} {REJECT_QUOTA 6}]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -1,0 +1,27 @@
+package approval
+
+import (
+	"encoding/json"
+	"testing"
+)
+
+// FuzzBound binds the copy of a waiting call, which an agent may have written.
+func FuzzBound(f *testing.F) {
+	f.Add(`{"command":"make","description":"Build"}`, `{"dir":"/shop"}`, false)
+	f.Add(`{"token":"account-of-ada","amount":1e3}`, "", true)
+	f.Add("null", "not JSON", true)
+
+	f.Fuzz(func(t *testing.T, input, folders string, masked bool) {
+		request := Request{
+			Tool:  "Bash",
+			Input: parseOwn([]byte(input)),
+			Sent:  SentInput{Attached: true, Masked: masked, Folders: folders},
+		}
+
+		first, _ := request.Bound()
+		second, _ := request.Bound()
+		if first != second || !json.Valid([]byte(first)) {
+			t.Errorf("the bound fields are %s and then %s, want the same JSON", first, second)
+		}
+	})
+}
