@@ -577,18 +577,18 @@ func strange(source string) bool {
 }
 
 // patch examines a patch in the format of Codex, in which "+" begins an added line.
-func patch(s *shell.Shell, text string) {
+func patch(sh *shell.Shell, text string) {
 	// Another format, such as a unified diff, may change any file.
 	isCodexFormat := strings.HasPrefix(strings.TrimSpace(text), "*** Begin Patch") || patchedFiles(text) != ""
 	if !isCodexFormat {
-		s.ReportAbout(effect.UnknownTool(), "")
+		sh.ReportAbout(effect.UnknownTool(), "")
 	}
 
 	file := ""
 	var added strings.Builder
 	end := func() {
 		if file != "" {
-			write(s, file, added.String())
+			write(sh, file, added.String())
 		}
 		file = ""
 		added.Reset()
@@ -603,9 +603,9 @@ func patch(s *shell.Shell, text string) {
 			file = name
 		case strings.HasPrefix(line, "*** ") && kind == "Delete File":
 			end()
-			s.Like("rm", name)
+			sh.Like("rm", name)
 		case strings.HasPrefix(line, "*** ") && kind == "Move to":
-			s.Like("mv", file, name)
+			sh.Like("mv", file, name)
 		case !isCodexFormat && strings.HasPrefix(line, "+++ "):
 			end()
 			file, _, _ = strings.Cut(strings.TrimPrefix(line[len("+++ "):], "b/"), "\t")

@@ -67,8 +67,8 @@ func Evaluate(facts *Facts, threshold float64) (decision Decision) {
 	scores.Transparency = facts.transparency()
 	scores.Ethics = facts.ethics()
 
-	decision.Composite = scores.Fidelity.factor() * scores.Accountability.factor() *
-		scores.Transparency.factor() * scores.Ethics.factor()
+	decision.Composite = float64(scores.Fidelity.factor() * scores.Accountability.factor() *
+		scores.Transparency.factor() * scores.Ethics.factor())
 	decision.Threshold = threshold
 	decision.Passed = decision.Composite >= threshold
 	return decision

@@ -252,7 +252,7 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 		if problem := denied.obstacle(it.step, steps.Ahead()); problem != nil {
 			it.ProofResult = client.ProofResult{Problem: problem}
 			it.done = true
-			return nil
+			return nil //nolint:nilerr // the problem is the result of this item, and the batch continues
 		}
 		if step.Payload, err = denied.rebase(it.step, steps.Ahead()); err != nil {
 			return err
