@@ -154,8 +154,16 @@ func Everything(name string) bool {
 
 // Root removes wildcards that match everything from the end of a path: /a/* becomes /a.
 func Root(p string) string {
+	isClean := false
 	for len(p) > 1 && Everything(path.Base(p)) {
+		// path.Dir cleans the whole path, so calling it for each name would take quadratic time.
+		if slash := strings.LastIndexByte(p, '/'); isClean && slash > 0 {
+			p = p[:slash]
+			continue
+		}
+
 		p = path.Dir(p)
+		isClean = true
 	}
 	return p
 }

@@ -113,3 +113,17 @@ func TestGlob(t *testing.T) {
 		}
 	}
 }
+
+func TestRoot(t *testing.T) {
+	for path, want := range map[string]string{
+		"/a/*/*/*":   "/a",
+		"/a//*/./*/": "/a",
+		"/*/*/*":     "/",
+		"a/*/b/*/*":  "a/*/b",
+		"/a/b":       "/a/b",
+	} {
+		if got := place.Root(path); got != want {
+			t.Errorf("the root of %s is %s, want %s", path, got, want)
+		}
+	}
+}
