@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -94,5 +95,47 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 
 	if len(want) != 0 {
 		t.Errorf("no metrics %v", want)
+	}
+}
+
+func TestStatusListsAtMost100Breakers(t *testing.T) {
+	check.E2E(t)
+
+	dir, fed := newHome(t)
+	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Close() })
+	awaitReady(t, n)
+
+	operator := fed.Operator("a", 0)
+	attack := map[string]any{"region": "a", "session": "s", "tool": "Bash", "input": "rm -rf /", "effects": []any{}}
+	for i := range 101 {
+		operator.NowMillis = time.Now().UnixMilli()
+		agent := fed.Agent(fmt.Sprint("agent", i), operator.NowMillis)
+
+		var attacks [][]byte
+		for range 30 {
+			attacks = append(attacks, agent.Sign("session.transition", attack, agent.Document).Canonical())
+		}
+
+		for _, proofs := range [][][]byte{{operator.Register("a", agent).Canonical()}, attacks} {
+			decided, err := n.Submit(t.Context(), proofs)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if last := decided[len(decided)-1].Receipt; !last.HasEntry {
+				t.Fatalf("a proof of agent %d got no entry: %s", i, last.Reason)
+			}
+		}
+	}
+
+	status, err := n.Status()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := len(status.OpenBreakers); got != 100 {
+		t.Errorf("the status lists %d of 101 open breakers, want 100", got)
 	}
 }

@@ -107,6 +107,9 @@ func (d nodeNames) voter(id, suffrage string) wire.VoterStatus {
 	}
 }
 
+// listedBreakersMax limits the size of a status. The metric counts all open breakers.
+const listedBreakersMax = 100
+
 func (rp *Reporter) openBreakers() (names []string, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
 		names, err = v.OpenBreakers(rp.Wall().UnixMilli())
@@ -193,6 +196,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	var err1, err2, err3 error
 	status.StateVersion, err1 = rp.Versions.Status()
 	status.OpenBreakers, err2 = rp.openBreakers()
+	status.OpenBreakers = status.OpenBreakers[:min(len(status.OpenBreakers), listedBreakersMax)]
 	status.Gaps, err3 = rp.recordGaps()
 	return status, errors.Join(err1, err2, err3, rp.ledgerStatus(&status.Ledger), rp.attestationStatus(status))
 }

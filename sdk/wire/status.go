@@ -31,7 +31,7 @@ type Status struct {
 	Raft         RaftStatus     `json:"raft"`
 	Voters       []VoterStatus  `json:"voters"`
 	Ledger       LedgerStatus   `json:"ledger"`
-	OpenBreakers []string       `json:"open_breakers,omitempty"` // names of agents whose circuit breaker is open
+	OpenBreakers []string       `json:"open_breakers,omitempty"` // at most 100 agents whose circuit breaker is open
 
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
