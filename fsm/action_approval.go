@@ -134,7 +134,7 @@ func (p *approval) covers(eval *evaluation, asked *callState) bool {
 		return p.Request == asked.Entry && sameTerms
 	}
 
-	// Without a request, no time has run, and a private call is bound only by its effects.
+	// Without a request, there is no deadline, and a private call is bound only by its effects.
 	// The id of a memory binds all of it.
 	needsRequest := slices.ContainsFunc(w.asking, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0

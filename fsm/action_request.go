@@ -167,7 +167,7 @@ func (w *work) readRequest(data *pci.Object) {
 }
 
 // binding returns [detached.Binding] of a call whose input the region received, and otherwise zero. An approval must
-// have the same value, so that of a private call cannot be used for a disclosed one.
+// have the same value, so a private call's approval cannot be used for a disclosed one.
 func (eval *evaluation) binding() [32]byte {
 	if !eval.act.work.inputReceived(eval.analysis) {
 		return [32]byte{}

@@ -122,7 +122,7 @@ func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
 	}
 }
 
-// isUnknown reports whether an effect stands for a tool, a program or code that the guard could not follow.
+// isUnknown reports whether an effect represents a tool, a program or code that the guard could not follow.
 func isUnknown(e effect.Effect) bool {
 	return e.What == effect.UnknownThing || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }

@@ -213,7 +213,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	return sub.Submit(cmd.Context(), p)
 }
 
-// rules returns the rules in force, or nil if the region does not respond.
+// rules returns the active rules, or nil if the region does not respond.
 func (s *submission) rules() []effect.Rule {
 	analyzer, err := s.analyzer()
 	if err != nil {

@@ -79,7 +79,7 @@ func (d *denial) rebase(step *client.Payload, tip client.Tip) (_ *client.Payload
 	return &rebased, err
 }
 
-// noteResult updates the denial of a session with the final result of a step. tip is that of the step's chain.
+// noteResult updates the denial of a session with the final result of a step. tip is the chain's current tip.
 func (b *Batch) noteResult(it *item, tip client.Tip) {
 	id := it.step.Session()
 	if it.Receipt != nil && it.Receipt.Accepted() {
