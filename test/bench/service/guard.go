@@ -116,7 +116,7 @@ func (s *service) sustain(ctx context.Context, w io.Writer, o options, guard *ch
 				return err
 			}
 
-			// One entry opens the session, and each call has two.
+			// Each call is one entry.
 			waiting := max(int64(calls)-u.entries, 0)
 			fmt.Fprintf(w, "%6.0f %6d %6d\n", time.Since(began).Seconds(), calls-warm, waiting)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/proc"
 )
@@ -153,10 +154,14 @@ func (r *running) more(ctx context.Context) bool {
 	return time.Since(r.began) < r.duration
 }
 
-// session makes calls in a new session.
+// session makes calls in a new session, and starts another one whenever the budget is used up.
 func (r *running) session(ctx context.Context) error {
-	id := rand.Text()
+	var id string
 	for n := 0; r.more(ctx); n++ {
+		if int64(n)%budget.DefaultTier.Calls() == 0 {
+			id = rand.Text()
+		}
+
 		for _, name := range []string{"PreToolUse", "PostToolUse"} {
 			e := event(r.service.home, name, id, n)
 			from := time.Now()
